@@ -10,6 +10,13 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
+// EarlyConfirmer is implemented by a Backend that may confirm a transient message before it is stored. A server asks it before a client
+// moves to another server. The client's next messages would otherwise overtake its earlier ones.
+type EarlyConfirmer interface {
+	// AwaitConfirmed waits for up to half a second, and reports whether all messages that were confirmed before the call have arrived.
+	AwaitConfirmed() (all bool)
+}
+
 // Relayer is what a server needs to act for clients in other processes.
 type Relayer interface {
 	// CanRelay returns nil once all replicas can store a model.Stamp, and the largest body that a publish may have.

@@ -62,6 +62,9 @@ func (b *Broker) attach(
 	if err == nil {
 		err = refuseDelayQueue(&def)
 	}
+	if err == nil {
+		err = b.early.awaitUnlessStalled(ctx, r, queue) // or WorkOne could find the queue empty
+	}
 	if err == nil && opts.Exclusive {
 		err = b.Mode.Need(ctx, engine.FeatureAMQP, "SubscribeOptions.Exclusive")
 	}

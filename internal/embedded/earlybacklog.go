@@ -13,6 +13,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
+	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -143,21 +145,23 @@ func (l *earlyBacklog) leaveLocked(s *share) {
 
 // finish records the outcome of a confirmed message. A failure is counted in Meters.Failed already.
 func (l *earlyBacklog) finish(e *earlyPublish, err error) {
+	queue := cmp.Or(e.failedAt, e.pub.targets[0])
 	if err != nil {
 		m := &e.pub.message
-		queue := cmp.Or(l.broker.QueueName(e.shares[0].queue), m.RoutingKey)
-		l.broker.deadLetters.failedAfterConfirm(queue, cmp.Or(m.ID, e.id.String()), err)
+		l.broker.deadLetters.failedAfterConfirm(cmp.Or(l.broker.QueueName(queue), m.RoutingKey), cmp.Or(m.ID, e.id.String()), err)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.confirmed--
-	switch queue := e.shares[0].queue; {
+	switch {
 	case err == nil:
-		delete(l.inDoubt, queue) // the log has committed all that came before
+		for _, id := range e.pub.targets {
+			delete(l.inDoubt, id) // its log has committed all that came before
+		}
 	case errors.Is(err, engine.ErrQueueGone):
 	case l.stopping:
 		l.lostAtClose++
-	case errors.Is(err, engine.ErrUnknownOutcome) && !errors.Is(err, errOvertaken):
+	case errors.Is(err, engine.ErrUnknownOutcome):
 		l.inDoubt[queue]++
 	}
 	l.removeLocked(e)
@@ -244,6 +248,20 @@ func (l *earlyBacklog) await(ctx context.Context, names ...string) error {
 	return l.awaitCohorts(ctx, l.seal(anyQueue, names...))
 }
 
+// awaitUnlessStalled is await for a caller that serves other queues too, and deals with a stalled group by itself.
+func (l *earlyBacklog) awaitUnlessStalled(ctx context.Context, r *replica.Replica, name string) error {
+	if !l.busy.Load() {
+		return nil
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	r.Log.CancelWhenStalled(ctx, cancel)
+	if err := l.await(ctx, name); !errors.Is(context.Cause(ctx), commandlog.ErrStalled) {
+		return err
+	}
+	return nil
+}
+
 // awaitDeclared is await for the queues among ds.
 func (l *earlyBacklog) awaitDeclared(ctx context.Context, ds []model.Declaration) error {
 	for _, d := range ds {
@@ -325,20 +343,22 @@ func (l *earlyBacklog) awaitBriefly(limit time.Duration, names ...string) (late 
 	return late
 }
 
-// stop ends the early confirms. It waits briefly, so that clients which move to another node next do not overtake their own messages.
+// AwaitConfirmed implements backend.EarlyConfirmer.
+func (b *Broker) AwaitConfirmed() (all bool) {
+	return len(b.early.awaitBriefly(briefWait, b.early.names()...)) == 0
+}
+
+// stop ends the early confirms.
 func (l *earlyBacklog) stop() {
 	l.mu.Lock()
-	first := !l.stopping
+	defer l.mu.Unlock()
 	l.stopping = true
-	l.mu.Unlock()
-	if first {
-		l.awaitBriefly(briefWait, l.names()...)
-	}
 }
 
 // drain is called before the logs close. They would commit the messages by themselves, but not those that must be proposed once more.
 func (l *earlyBacklog) drain() {
 	l.stop()
+	l.awaitBriefly(briefWait, l.names()...)
 	l.awaitBriefly(closeWait, l.replicated()...)
 }
 

@@ -1,12 +1,10 @@
 package embedded
 
 import (
-	"context"
 	"slices"
 	"sync"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -28,10 +26,11 @@ const (
 
 // earlyPublish is the publisher of the copy.
 type earlyPublish struct {
-	pub     publication
-	id      model.MessageID
-	session context.Context // that of a remote client's publish, which ends with its connection; nil for any other
-	shares  []share         // one for each target, in their order; guarded by earlyBacklog.mu
+	pub    publication
+	id     model.MessageID
+	shares []share // one for each target, in their order; guarded by earlyBacklog.mu
+
+	failedAt model.QueueID // the queue of a branch that has failed, or 0; written under tally.mu
 
 	mu     sync.Mutex // guards below; taken before earlyBacklog.mu
 	state  earlyState
@@ -42,9 +41,6 @@ type earlyPublish struct {
 func (p *publication) submitEarly() {
 	b := p.broker
 	e := &earlyPublish{id: p.id(), caller: p}
-	if _, relayed := p.owner.(*relayedPublish); relayed {
-		e.session = p.ctx
-	}
 	c := &e.pub
 	c.broker = b
 	c.owner = e
@@ -116,18 +112,10 @@ func (e *earlyPublish) advance(to earlyState) (earlyState, *publication) {
 	return was, e.caller
 }
 
-// errOvertaken is for a message that its queue has taken for a repeat. A queue does so with all messages of a client that are older than
-// the oldest one for which the client still needs a confirm, see package dedup.
-var errOvertaken = errtext.Errorf("%w: the client has moved to another server, whose later messages may have arrived first",
-	engine.ErrUnknownOutcome)
-
 func (e *earlyPublish) published(c *publication, err error) {
 	backlog := &c.broker.early
 	was, caller := e.advance(earlyFinished)
 	if was == earlyConfirmed {
-		if err == nil && c.duplicate && e.session != nil && e.session.Err() != nil {
-			err = c.describe(errOvertaken)
-		}
 		backlog.finish(e, err)
 		return
 	}

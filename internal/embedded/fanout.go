@@ -64,6 +64,9 @@ func (t *tally) storedLocked(queues int, a model.Acceptance) {
 }
 
 func (t *tally) failLocked(queue model.QueueID, err error) {
+	if e, ok := t.p.owner.(*earlyPublish); ok {
+		e.failedAt = queue
+	}
 	t.failed = errors.Join(t.failed, errtext.Errorf("queue %q: %w", t.p.broker.QueueName(queue), err))
 }
 

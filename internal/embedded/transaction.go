@@ -33,6 +33,7 @@ type transaction struct {
 	messages []model.Message // owned by the caller; never modified
 	first    model.MessageID // the generated ID and the stamp of the first message; the others count on from there
 	returned *returnedJob    // may be nil
+	awaited  []model.QueueID // see awaitEarly
 
 	// Each call of try resets the fields below.
 	parts       [][]byte            // the encoded messages, without the unroutable ones
@@ -264,8 +265,8 @@ func (tx *transaction) route(ctx context.Context, m *model.Message, generatedID 
 	if (len(targets) == 0 || m.NamesQueues()) && tx.broker.Replicas.MayLag() || behind {
 		targets, err = tx.broker.routeCurrent(ctx, m, generatedID, tx.few[:0])
 	}
-	if err == nil && tx.broker.FastTransient {
-		err = tx.broker.early.awaitCohorts(ctx, tx.broker.early.predecessors(targets))
+	if err == nil && tx.broker.early.busy.Load() {
+		err = tx.awaitEarly(ctx, targets)
 	}
 	switch {
 	case err != nil:
@@ -286,6 +287,22 @@ func (tx *transaction) route(ctx context.Context, m *model.Message, generatedID 
 		}
 	}
 	return targets, nil
+}
+
+// awaitEarly waits for the transient messages that were confirmed for the targets, once for each queue. The order of the log is not enough,
+// since a transaction overtakes the publishes that a DeleteIf has held up.
+func (tx *transaction) awaitEarly(ctx context.Context, targets []model.QueueID) error {
+	for _, id := range targets {
+		def, known := tx.broker.Routes.Load().QueueByID(id)
+		if !known || slices.Contains(tx.awaited, id) {
+			continue
+		}
+		tx.awaited = append(tx.awaited, id)
+		if err := tx.broker.early.await(ctx, def.DeclaredName()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // countAtomic updates the metrics for a transaction that has ended with err.

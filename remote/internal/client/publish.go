@@ -22,6 +22,27 @@ type sender struct {
 	id       uint64
 	floor    uint64
 	answered []bool // for each sequence number from floor on
+
+	transient bool // it has stamped a transient message
+}
+
+// keepFloorsLocked is called before the first publish of a new session. A node may confirm a transient message before it has stored it.
+// If a higher floor reached its queue first, through another node, the queue would drop that message as a late copy.
+func (c *Client) keepFloorsLocked() {
+	if c.sender != nil && c.sender.transient {
+		c.sender = nil
+	}
+	for _, r := range c.requests {
+		if r.sender != nil && r.sender.transient {
+			r.lowerFloor()
+		}
+	}
+}
+
+// lowerFloor gives r the lowest floor that is valid for all its stamps.
+func (r *request) lowerFloor() {
+	end := r.stamp.Seq + uint64(r.stamps)
+	r.stamp.Floor = max(end, model.MaxStampSpan) - model.MaxStampSpan
 }
 
 // stampLocked gives r n consecutive stamps, and returns the first with its generated id. A blocked publish keeps the floor from advancing,
@@ -33,6 +54,7 @@ func (c *Client) stampLocked(r *request, n int) model.MessageID {
 		c.sender = &sender{id: binary.LittleEndian.Uint64(id[:]), floor: 1}
 	}
 	s := c.sender
+	s.transient = s.transient || r.message.Transient
 	r.sender = s
 	r.stamps = n
 	r.stamp = model.Stamp{Sender: s.id, Seq: s.floor + uint64(len(s.answered)), Floor: s.floor}
@@ -242,6 +264,9 @@ func (c *Client) RelayAtomic(ctx context.Context, ms []model.Message, first mode
 	if first.Stamp == nil {
 		c.mu.Lock()
 		r.made = c.stampLocked(r, len(ms))
+		if r.sender.transient {
+			r.lowerFloor() // keepFloorsLocked cannot change the payload
+		}
 		c.mu.Unlock()
 		defer func() {
 			c.mu.Lock()

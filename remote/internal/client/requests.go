@@ -215,6 +215,7 @@ func (s *session) sendLocked(r *request) {
 
 // resendLocked sends all requests in a new session, and returns those that its server cannot take.
 func (c *Client) resendLocked() (failed []*request) {
+	c.keepFloorsLocked()
 	for _, id := range slices.Sorted(maps.Keys(c.requests)) {
 		r := c.requests[id]
 		r.unsendable = c.session.accepts(r)

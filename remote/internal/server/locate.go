@@ -55,6 +55,7 @@ func (c *session) locate(ctx context.Context, a protocol.Queue) (protocol.Locate
 	if err != nil {
 		return protocol.Located{}, err
 	}
+	underWay := a.Queue == "" && !c.awaitConfirmed() // a client asks for no queue just before it moves
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	calls := 0 // counts this call too; any other may be about to pin the session
@@ -63,6 +64,6 @@ func (c *session) locate(ctx context.Context, a protocol.Queue) (protocol.Locate
 			calls++
 		}
 	}
-	pinned := calls > 1 || len(c.consumers)+len(c.inboxes)+len(c.owned)+len(c.backups) > 0
+	pinned := underWay || calls > 1 || len(c.consumers)+len(c.inboxes)+len(c.owned)+len(c.backups) > 0
 	return protocol.Located{Node: node, Leader: leader, Pinned: pinned}, nil
 }

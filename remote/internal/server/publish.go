@@ -272,6 +272,19 @@ func (p *publisher) await(c *session, timeout time.Duration) {
 	p.awaitMark(c, mark, timeout)
 }
 
+// awaitConfirmed waits briefly for the messages that the backend confirms before it stores them, and reports whether none is left.
+func (c *session) awaitConfirmed() bool {
+	early, ok := c.backend.(backend.EarlyConfirmer)
+	if !ok {
+		return true
+	}
+	c.publisher.await(c, finishTimeout)
+	c.mu.Lock()
+	started := c.publisher.unstarted == 0
+	c.mu.Unlock()
+	return early.AwaitConfirmed() && started
+}
+
 func (p *publisher) awaitMark(c *session, mark <-chan struct{}, timeout time.Duration) {
 	for before := ^uint64(0); mark != chans.Closed; {
 		c.mu.Lock()

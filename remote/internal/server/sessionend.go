@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/remote/internal/link"
@@ -128,6 +129,9 @@ func (c *session) sendEnd(spare *outbox, how *ending) {
 	_ = c.conn.raw.SetDeadline(time.Now().Add(endTimeout))
 	c.send(spare)
 	c.awaitOrdered()
+	if early, ok := c.backend.(backend.EarlyConfirmer); ok && !how.bye {
+		early.AwaitConfirmed() // the client moves on in any case
+	}
 	end := protocol.End{Reason: how.reason, Violation: how.violation, Accepted: c.accepted, Keeps: how.keeps}
 	c.link.End(codec.Append(c.link.BeginAs(link.Prompt, protocol.FrameEnd), end))
 	late := time.NewTimer(endTimeout)

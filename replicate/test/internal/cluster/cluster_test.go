@@ -51,8 +51,9 @@ type cluster struct {
 	prepare func(*replicate.Config) // is called before a node starts, and may set its seams
 	noWait  bool                    // start does not wait for the cluster to form
 
-	memoryLimit int64 // of the brokers of try
-	maxPending  int   // likewise
+	memoryLimit int64                 // of the brokers of try
+	maxPending  int                   // likewise
+	options     func(*bourse.Options) // may change their other options
 
 	mu        sync.Mutex
 	instances []*instance
@@ -208,6 +209,9 @@ func (c *cluster) try(cfg replicate.Config) (*instance, error) {
 		return nil, err
 	}
 	opts := bourse.Options{Engine: node, MemoryLimit: c.memoryLimit, MaxPending: c.maxPending}
+	if c.options != nil {
+		c.options(&opts)
+	}
 	broker, err := bourse.NewBroker(context.Background(), opts)
 	if err != nil {
 		return nil, errors.Join(err, node.Close())

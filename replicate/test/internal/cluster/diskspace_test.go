@@ -109,7 +109,12 @@ type smallDisks struct {
 }
 
 func startOnDisks(t *testing.T, capacities ...int64) *smallDisks {
+	return startOnDisksOf(t, nil, capacities...)
+}
+
+func startOnDisksOf(t *testing.T, prepare func(*replicate.Config), capacities ...int64) *smallDisks {
 	c := newCluster(t)
+	c.prepare = prepare
 	s := &smallDisks{body: make([]byte, 64_000)}
 	_, _ = rand.Read(s.body)
 	for i, capacity := range capacities {
