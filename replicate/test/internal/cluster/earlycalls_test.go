@@ -154,7 +154,25 @@ func TestEveryCallWaitsForEarlyMessages(t *testing.T) {
 	for _, name := range names {
 		queues = append(queues, bourse.Queue{Name: name})
 	}
-	for _, state := range []string{"a slow group", "a proxy", "replaced queues"} {
+	hold := func(s *earlyStage) func() {
+		s.held.Store(true)
+		return func() { s.held.Store(false) }
+	}
+	// Each state holds the messages up until the result is called.
+	for state, enter := range map[string]func(*earlyStage) (end func()){
+		"a slow group": hold,
+		"a proxy":      hold,
+		"a slow node": func(s *earlyStage) func() {
+			s.leadElsewhere()
+			s.declare(queues...)
+			return s.refuse(s.subject, func(group uint64) bool { return group != 1 })
+		},
+		"replaced queues": func(s *earlyStage) func() {
+			time.AfterFunc(time.Millisecond, s.replace(queues...))
+			return hold(s)
+		},
+		"a DeleteIf": func(s *earlyStage) func() { return s.seal(queues...) },
+	} {
 		simulateCase(t, state, func(t *testing.T) {
 			s := newEarlyStage(t, func(c *cluster) {
 				if state == "a proxy" {
@@ -163,16 +181,10 @@ func TestEveryCallWaitsForEarlyMessages(t *testing.T) {
 				}
 			})
 			s.declare(queues...)
-			undo := func() {}
-			if state == "replaced queues" {
-				undo = s.replace(queues...)
-			}
-			s.held.Store(true)
+			time.AfterFunc(moment, enter(s))
 			for _, name := range names {
 				s.send(name, 1)
 			}
-			undo()
-			time.AfterFunc(moment, func() { s.held.Store(false) })
 			together(len(names), func(i int) {
 				if err := callsAfterEarly[names[i]](earlyCall{T: t, ctx: s.ctx, b: s.b, queue: names[i]}); err != nil {
 					t.Errorf("%s, %s: %v", state, names[i], err)

@@ -309,7 +309,7 @@ func TestEarlyMessagesKeepTheirOrderAndContent(t *testing.T) {
 			return func() { s.held.Store(false) }
 		},
 		"a replaced queue": func(s *earlyStage) func() { return s.replace(bourse.Queue{Name: "own"}) },
-		"a DeleteIf":       func(s *earlyStage) func() { return s.seal("own") },
+		"a DeleteIf":       func(s *earlyStage) func() { return s.seal(bourse.Queue{Name: "own"}) },
 	}
 	for name, detour := range detours {
 		simulateCase(t, name, func(t *testing.T) {
@@ -365,15 +365,15 @@ func (s *earlyStage) firstID(queue string) string {
 	return ""
 }
 
-// seal starts a DeleteIf on another node. It seals the queue, finds a message in a second one, and cannot give up until end is called.
-func (s *earlyStage) seal(queue string) (end func()) {
+// seal starts a DeleteIf on another node. It seals the queues, finds a message in a further one, and cannot give up until end is called.
+func (s *earlyStage) seal(queues ...bourse.Declaration) (end func()) {
 	s.t.Helper()
 	second := bourse.Queue{Name: "second", Replicas: 1}
 	s.declare(second)
 	s.ok(s.b.Publish(s.ctx, bourse.Message{RoutingKey: second.Name}))
 	refused := s.refuse(s.peers[0], func(group uint64) bool { return group == 1 })
 	result := begin(func() error {
-		return s.peers[0].broker.DeleteIf(s.ctx, bourse.DeleteOnly{IfEmpty: true}, bourse.Queue{Name: queue}, second)
+		return s.peers[0].broker.DeleteIf(s.ctx, bourse.DeleteOnly{IfEmpty: true}, append(slices.Clip(queues), second)...)
 	})
 	s.t.Cleanup(func() { require.ErrorIs(s.t, <-result, bourse.ErrNotEmpty) })
 	passes(moment)
