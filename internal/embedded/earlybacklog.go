@@ -49,6 +49,7 @@ type cohort struct {
 	name  string
 	queue model.QueueID
 	left  int
+	named bool          // a message has addressed the queue by its name, and so may go to its successor
 	done  chan struct{} // created by the first wait; closed when left is 0
 }
 
@@ -83,6 +84,7 @@ func (l *earlyBacklog) add(e *earlyPublish) {
 		}
 		c := all[len(all)-1]
 		c.left++
+		c.named = c.named || namesOneQueue(m)
 		e.shares[i] = share{queue: id, cohort: c}
 	}
 	l.busy.Store(true)
@@ -203,13 +205,13 @@ func (l *earlyBacklog) takeResends() []*earlyPublish {
 	return batch
 }
 
-// seal returns the cohorts of the named queues whose ids are below limit, and closes them to further messages.
-func (l *earlyBacklog) seal(limit model.QueueID, names ...string) (sealed []*cohort) {
+// seal returns the chosen cohorts of the named queues, and closes them to further messages.
+func (l *earlyBacklog) seal(chosen func(*cohort) bool, names ...string) (sealed []*cohort) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, name := range names {
 		for _, c := range l.cohorts[name] {
-			if c.queue >= limit {
+			if !chosen(c) {
 				continue
 			}
 			if c.done == nil {
@@ -221,8 +223,7 @@ func (l *earlyBacklog) seal(limit model.QueueID, names ...string) (sealed []*coh
 	return sealed
 }
 
-// anyQueue is the limit of seal that leaves no queue out.
-const anyQueue = ^model.QueueID(0)
+func anyCohort(*cohort) bool { return true }
 
 // names returns the names of the queues in the backlog.
 func (l *earlyBacklog) names() []string {
@@ -245,7 +246,7 @@ func (l *earlyBacklog) await(ctx context.Context, names ...string) error {
 	if !l.busy.Load() {
 		return nil
 	}
-	return l.awaitCohorts(ctx, l.seal(anyQueue, names...))
+	return l.awaitCohorts(ctx, l.seal(anyCohort, names...))
 }
 
 // awaitUnlessStalled is await for a caller that serves other queues too, and deals with a stalled group by itself.
@@ -282,7 +283,7 @@ func (l *earlyBacklog) predecessors(targets []model.QueueID) (sealed []*cohort) 
 	t := l.broker.Routes.Load()
 	for _, id := range targets {
 		if def, ok := t.QueueByID(id); ok {
-			sealed = append(sealed, l.seal(id, def.DeclaredName())...)
+			sealed = append(sealed, l.seal(func(c *cohort) bool { return c.named && c.queue < id }, def.DeclaredName())...)
 		}
 	}
 	return sealed
@@ -325,7 +326,7 @@ func (l *earlyBacklog) awaitBriefly(limit time.Duration, names ...string) (late 
 		return nil
 	}
 	end := l.realTime.Own() + model.Instant(limit)
-	for _, c := range l.seal(anyQueue, names...) {
+	for _, c := range l.seal(anyCohort, names...) {
 		for waiting := true; waiting; {
 			r := l.broker.Replicas.Of(c.queue)
 			if l.realTime.Own() >= end || l.hurried.Load() || r != nil && l.broker.Replicas.Leaderless(r) {

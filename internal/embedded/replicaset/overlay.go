@@ -58,7 +58,7 @@ func (rs *Set) ConfirmsEarly(m *model.Message, targets []model.QueueID) bool {
 			def.MaxMessages = 0 // such a limit refuses nothing
 			def.MaxBytes = 0
 		}
-		if !ok || !isIndependent(&def, m) {
+		if ok && !isIndependent(&def, m) { // a queue that has just been deleted must not make the publish wait for the others
 			return false
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // Goal: no call of a node misses a message that the node has confirmed early. Method: each method of Broker is either listed as having
@@ -194,4 +195,44 @@ func TestEveryCallWaitsForEarlyMessages(t *testing.T) {
 			require.Zero(t, s.failed())
 		})
 	}
+}
+
+// The owner of the exclusive queues is cut off, so a publish to one of them returns only if it is early.
+func TestEarlyMessagesForAnAbsentOwner(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		s := newEarlyStage(t)
+		owner := s.peers[0]
+		s.leadAt(s.subject, func(uint64) bool { return true })
+		early := map[string]bool{"plain": true, "drops": true, "drops bytes": true}
+		queues := []bourse.Queue{
+			{Name: "plain"}, {Name: "drops", MaxMessages: 9, Overflow: bourse.DropHead},
+			{Name: "drops bytes", MaxBytes: 9999, Overflow: bourse.DropHead}, {Name: "too large", MaxBytes: 9, Overflow: bourse.DropHead},
+			{Name: "rejects", MaxMessages: 9}, {Name: "blocks", MaxMessages: 9, Overflow: bourse.Block},
+			{Name: "drops and remembers", MaxMessages: 9, Overflow: bourse.DropHead, Dedup: bourse.Dedup{Window: time.Hour}},
+		}
+		for _, q := range queues {
+			q.Transient = true
+			q.Exclusive = true
+			s.ok(owner.broker.Declare(s.ctx, q))
+		}
+		s.ok(owner.broker.Declare(s.ctx, bourse.Binding{Exchange: "both", Queue: "drops"}))
+		s.declare(bourse.Queue{Name: "q"})
+		s.isolate(owner)
+		for _, q := range queues {
+			ctx, cancel := context.WithTimeout(s.ctx, moment)
+			require.Equal(t, early[q.Name], s.b.Publish(ctx, transient(q.Name, 0)) == nil, q.Name)
+			cancel()
+		}
+
+		m := transient("", 0)
+		m.Exchange = "both"
+		s.ok(s.b.Publish(s.ctx, m))
+		ctx, cancel := context.WithTimeout(s.ctx, moment)
+		defer cancel()
+		for _, method := range []string{"Browse", "Backup", "Purge", "Update"} {
+			require.NoError(t, callsAfterEarly[method](earlyCall{T: t, ctx: ctx, b: s.b, queue: "r"}), method)
+		}
+		testkit.NetworkOf(t).Heal()
+		s.statsOf(owner, "drops", func(q bourse.QueueStats) bool { return q.Ready == 2 })
+	})
 }
