@@ -37,7 +37,7 @@ jobs:
       - run: .ci/run
       - name: Keep the whole output of failed steps
         if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: logs
           path: /tmp/bourse-ci-*.log

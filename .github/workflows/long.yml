@@ -45,13 +45,13 @@ jobs:
       - name: Let git read a checkout that another user owns
         run: git config --global --add safe.directory '*'
       - name: Install micromamba, for the database servers, RabbitMQ, SeaweedFS and Helm
-        uses: mamba-org/setup-micromamba@v2
+        uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - run: make long AREA=${{ matrix.step }}
       - name: Keep the whole output of failed steps
         if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: logs-${{ strategy.job-index }}
           path: /tmp/bourse-ci-*.log
