@@ -23,8 +23,9 @@ type Link interface {
 	// Open returns the way to a log that another node serves. Commands take effect at most once, and in order. If a
 	// confirmed message does not, its queues end.
 	//
-	// Propose calls two optional methods of a proposal. If Confirmed() is true, the publisher does not wait for Done, and Propose does not
-	// wait for an absent owner. Park() is called, before Done, when a publish has to wait for its owner. It must not block.
+	// Propose calls optional methods of a proposal. If Confirmed() is true, the publisher does not wait for Done, and Propose does not
+	// wait for an absent owner. Nor does it if Yields() is true: that publisher has checked AwaitRoom. Park() is called, before Done, when
+	// a publish has to wait for its owner. It must not block.
 	Open(node, number uint64, owner Owner) Log
 }
 
@@ -32,7 +33,7 @@ type Link interface {
 type Served struct {
 	Log     engine.Log // calls Done inside Propose
 	Machine engine.Sharer
-	Full    func() bool // the memory limit is reached
+	Defers  func(cmd []byte) bool // the command must be offered again later; does not block
 }
 
 // Log is the log of another node's local queues.
@@ -40,6 +41,8 @@ type Log interface {
 	engine.Asker
 	// Stalled reports whether the owner is absent, or has taken no command for a while.
 	Stalled() bool
+	// AwaitRoom waits until the commands for the owner are within their budget. Its error matches ErrQueueFull.
+	AwaitRoom(context.Context) error
 	// Flush refuses further proposals, and waits for the accepted ones as Close does. The metadata group must still be open.
 	Flush()
 }

@@ -234,6 +234,9 @@ func (br *branch) Park() {
 	br.tally.p.Park()
 }
 
+// Yields is that of the publication.
+func (br *branch) Yields() bool { return br.tally.p.Yields() }
+
 // Patience implements storage.Impatient.
 func (br *branch) Patience() context.Context { return br.tally.p.Patience() }
 

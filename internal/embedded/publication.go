@@ -114,6 +114,12 @@ func (p *publication) Park() {
 	}
 }
 
+// Yields reports whether the publisher serves other queues too, and so gets ErrWouldBlock in place of a wait for a full one.
+func (p *publication) Yields() bool {
+	r, relayed := p.owner.(*relayedPublish)
+	return p.failFast || relayed && !r.mayBlock
+}
+
 // Wakes implements localengine.Waker.
 func (p *publication) Wakes() bool {
 	_, waits := p.owner.(*syncPublish)
@@ -366,10 +372,13 @@ func (p *publication) start(ctx context.Context, before *memoryRun) error {
 		p.idNumber = p.broker.lastID.Add(1)
 	}
 	p.began = 0
+	if p.Yields() && p.broker.Replicas.MayHaveFullOwner() && p.waitsForOwner() {
+		return backend.ErrWouldBlock
+	}
 	if p.broker.Gate.TooManyBlocked() {
 		p.began = p.broker.Now()
 		before.submit()
-		if r, ok := p.owner.(*relayedPublish); p.failFast || ok && !r.mayBlock {
+		if p.Yields() {
 			if p.reserve(chans.Ended) != nil {
 				return backend.ErrWouldBlock
 			}
@@ -392,6 +401,19 @@ func (p *publication) start(ctx context.Context, before *memoryRun) error {
 	p.broker.startDelay(&p.message)
 	p.ctx = ctx
 	return nil
+}
+
+// waitsForOwner reports whether p goes to a local queue of a node for which this one holds too much.
+func (p *publication) waitsForOwner() bool {
+	replicas := p.broker.Replicas
+	targets, _ := p.broker.route(&p.message, p.id(), p.few[:0]) // findReplica reports the error
+	if p.message.Transient && replicas.ConfirmsEarly(&p.message, targets) {
+		return false
+	}
+	return slices.ContainsFunc(targets, func(id model.QueueID) bool {
+		r := replicas.Of(id)
+		return r != nil && r.Log.AwaitOwner(chans.Ended) != nil
+	})
 }
 
 // acquire waits until the in-flight limit has room for p.

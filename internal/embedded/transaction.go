@@ -34,6 +34,8 @@ type transaction struct {
 	first    model.MessageID // the generated ID and the stamp of the first message; the others count on from there
 	returned *returnedJob    // may be nil
 	awaited  []model.QueueID // see awaitEarly
+	bytes    int64           // what it counts against the in-flight limit
+	parked   bool            // it has left that limit, see parkFor
 
 	// Each call of try resets the fields below.
 	parts       [][]byte            // the encoded messages, without the unroutable ones
@@ -86,7 +88,8 @@ func (tx *transaction) commit(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer b.Gate.Release(bytes)
+	tx.bytes = bytes
+	defer tx.release()
 	if count := uint64(len(tx.messages)); tx.first.Stamp == nil {
 		tx.first = b.messageID(b.lastID.Add(count) - count + 1)
 	}
@@ -129,6 +132,24 @@ func (tx *transaction) acquire(ctx context.Context, bytes int64) error {
 	return b.awaitGate(ctx, admit.Request{Bytes: bytes, Targets: slices.Compact(all)})
 }
 
+func (tx *transaction) release() {
+	if tx.parked {
+		tx.broker.Gate.FromFullQueue(tx.bytes)
+	} else {
+		tx.broker.Gate.Release(tx.bytes)
+	}
+}
+
+// parkFor takes tx out of the in-flight limit if a target is a local queue of another node, since that node may be absent or full.
+func (tx *transaction) parkFor(targets []model.QueueID) {
+	for _, id := range targets {
+		if r := tx.broker.Replicas.Of(id); r != nil && r.Log.IsLocal() && r.Log.CanStall() && !tx.parked {
+			tx.parked = true
+			tx.broker.Gate.ToFullQueue(tx.bytes)
+		}
+	}
+}
+
 // try routes the messages and proposes the transaction. again means that a queue was deleted in between, so the messages must be routed
 // once more.
 func (tx *transaction) try(ctx context.Context) (again bool, err error) {
@@ -149,6 +170,11 @@ func (tx *transaction) try(ctx context.Context) (again bool, err error) {
 	}
 	if err := backend.FitsAtomic(tx.messages, total); err != nil || tx.replica == nil {
 		return false, err
+	}
+	if tx.parked {
+		if err := tx.replica.Log.AwaitOwner(tx.broker.Guard.Shield(ctx)); err != nil {
+			return false, err
+		}
 	}
 	answer, err := tx.replica.Log.Call(ctx, commandlog.DurablyEarly, tx.appendTo)
 	switch {
@@ -265,6 +291,7 @@ func (tx *transaction) route(ctx context.Context, m *model.Message, generatedID 
 	if (len(targets) == 0 || m.NamesQueues()) && tx.broker.Replicas.MayLag() || behind {
 		targets, err = tx.broker.routeCurrent(ctx, m, generatedID, tx.few[:0])
 	}
+	tx.parkFor(targets)
 	if err == nil && tx.broker.early.busy.Load() {
 		err = tx.awaitEarly(ctx, targets)
 	}

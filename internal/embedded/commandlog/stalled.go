@@ -39,6 +39,14 @@ func (l *Log) stalled() (is, can bool) {
 	return elsewhere && owner.Stalled(), elsewhere
 }
 
+// AwaitOwner waits while this node holds too many commands for the log. Only that of another node's local queues holds any.
+func (l *Log) AwaitOwner(ctx context.Context) error {
+	if owner, elsewhere := l.engine.(direct.Log); elsewhere {
+		return owner.AwaitRoom(ctx)
+	}
+	return nil
+}
+
 // CancelWhenStalled calls cancel with ErrStalled if the Raft group of the log is stalled, now or before ctx ends. It does not block.
 func (l *Log) CancelWhenStalled(ctx context.Context, cancel context.CancelCauseFunc) {
 	if ctx.Err() != nil {

@@ -25,7 +25,8 @@ type localQueues struct {
 	self *clusterNode
 	link direct.Link // nil outside a cluster
 
-	used atomic.Bool // bySession is not empty; stored under mu
+	used   atomic.Bool   // bySession is not empty; stored under mu
+	placed atomic.Uint64 // the NextID of the last topology whose local queues this node has created
 
 	mu        sync.Mutex // guards below; only the lock of a replica that is being opened is taken under it
 	bySession map[uint32]localReplica
@@ -47,9 +48,21 @@ func (l *localQueues) serve(node uint64, session uint32) {
 		return
 	}
 	r := replica.OpenLocal(env, session)
-	stop := l.link.Serve(r.Log.Number(), direct.Served{Log: r.Log.Engine(), Machine: r, Full: env.Gate.MemoryFull})
+	stop := l.link.Serve(r.Log.Number(), direct.Served{Log: r.Log.Engine(), Machine: r, Defers: l.defers})
 	l.addLocked(session, localReplica{Replica: r, node: node, stopServing: stop})
 }
+
+// defers reports whether a command of another node must wait, for memory or because that node has learned of a queue before this one. The
+// machine would take such a queue for deleted.
+func (l *localQueues) defers(cmd []byte) bool {
+	kind := model.CommandKind(cmd[0])
+	if kind == model.CmdEnqueue && slices.ContainsFunc(targetsOf(cmd), l.isUnplaced) {
+		return true
+	}
+	return kind.HoldsMessage() && l.set.env.Gate.MemoryFull()
+}
+
+func (l *localQueues) isUnplaced(id model.QueueID) bool { return uint64(id) >= l.placed.Load() }
 
 func (l *localQueues) addLocked(session uint32, r localReplica) {
 	if l.bySession == nil {
@@ -118,6 +131,7 @@ func (l *localQueues) follow(ctx context.Context, t *topology.Topology) bool {
 			return false
 		}
 	}
+	l.placed.Store(uint64(t.NextID()))
 	return true
 }
 
@@ -156,6 +170,11 @@ func (rs *Set) isLocal(id model.QueueID) bool {
 	return r != nil && r.Log.IsLocal()
 }
 
+// MayHaveFullOwner is a cheap test. If it is false, Log.AwaitOwner waits for no log.
+func (rs *Set) MayHaveFullOwner() bool {
+	return rs.locals.used.Load() && rs.env.Gate.Usage().Transient >= rs.env.Gate.Limit()/heldShare
+}
+
 // localOwner is another node's session with local queues. It implements direct.Owner.
 type localOwner struct {
 	set     *Set
@@ -169,7 +188,9 @@ const heldShare = 32
 
 func (o localOwner) Ended() bool { return o.set.First.Metadata.SessionEnded(o.session) }
 
-func (localOwner) Targets(cmd []byte) []model.QueueID {
+func (localOwner) Targets(cmd []byte) []model.QueueID { return targetsOf(cmd) }
+
+func targetsOf(cmd []byte) []model.QueueID {
 	r := wire.NewReader(cmd)
 	r.Byte()   // the kind, which is CmdEnqueue
 	r.Uint64() // the time

@@ -151,7 +151,7 @@ func (rs *Set) byNumber(number uint64) *replica.Replica {
 	if number == rs.First.Log.Number() {
 		return rs.First
 	}
-	if session, local := topology.SessionOfLog(number); local && !rs.First.Metadata.SessionEnded(session) {
+	if session, local := topology.SessionOfLog(number); local && rs.First.Metadata.NodeOf(session) != 0 { // a proxy must know its node
 		return rs.locals.of(session).Replica
 	}
 	rs.mu.Lock()

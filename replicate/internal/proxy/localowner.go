@@ -7,7 +7,6 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/direct"
-	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -92,7 +91,7 @@ func (o *localOwner) receive(c *serverConn, m message, in *wire.Reader) {
 	}
 	full := false
 	if len(cmd) > 0 && sequence == s.applied+1 {
-		full = model.CommandKind(cmd[0]).HoldsMessage() && o.Full()
+		full = o.Defers(cmd)
 		if !full && !o.apply(s, cmd) {
 			return
 		}

@@ -57,6 +57,7 @@ type (
 	confirmedProposal interface{ Confirmed() bool }
 	parkingProposal   interface {
 		Park()
+		Yields() bool
 		Patience() context.Context
 	}
 )
@@ -104,17 +105,28 @@ func (s *localSender) awaitRoomLocked(p engine.Proposal, confirmed bool) error {
 		case confirmed && (s.stream.confirmedBytes < s.owner.Budget() || s.stalled.Load()):
 			return nil
 		case confirmed:
-		case !isPublish || s.stream.bytes < s.owner.Budget():
+		case !isPublish || s.stream.bytes < s.owner.Budget() || publish.Yields():
 			return nil
 		default:
 			publish.Park()
 			patience = publish.Patience()
 		}
 		if err := s.waitLocked(patience); err != nil {
-			return fmt.Errorf("%w: node %s takes no more messages for its exclusive queues: %w",
-				bourse.ErrQueueFull, s.env.Cluster.Name(s.node), err)
+			return err
 		}
 	}
+}
+
+// AwaitRoom implements direct.Log.
+func (s *localSender) AwaitRoom(ctx context.Context) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for s.stream.bytes >= s.owner.Budget() && s.open.Err() == nil {
+		if err := s.waitLocked(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // waitLocked waits for a change, or until ctx ends. ctx may be nil.
@@ -133,7 +145,8 @@ func (s *localSender) waitLocked(ctx context.Context) error {
 	case <-room:
 	case <-s.open.Done():
 	case <-ended:
-		return ctx.Err()
+		return fmt.Errorf("%w: node %s takes no more messages for its exclusive queues: %w",
+			bourse.ErrQueueFull, s.env.Cluster.Name(s.node), ctx.Err())
 	}
 	return nil
 }

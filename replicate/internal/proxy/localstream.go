@@ -42,7 +42,7 @@ type localStream struct {
 	sent         int         // how many of held were sent on conn
 	sentBytes    int64
 	unaskedBytes int64 // sent since a reply was last asked for
-	ownerFull    bool  // the owner has refused held[0] for lack of memory, so only poll sends it
+	ownerFull    bool  // the owner has deferred held[0], so only poll sends it
 }
 
 func (s *localStream) connected() bool { return s.conn != nil && s.conn.ctx.Err() == nil }
@@ -53,7 +53,7 @@ func (s *localStream) connect(c *clientConn) {
 	s.rewind()
 }
 
-// refused is called when the owner has no memory for held[0], and so has ignored all that followed.
+// refused is called when the owner cannot take held[0] yet, and so has ignored all that followed.
 func (s *localStream) refused() {
 	s.ownerFull = len(s.held) > 0
 	s.rewind()

@@ -267,6 +267,72 @@ func TestOwnerOfLocalQueueKeepsItsMemoryLimit(t *testing.T) {
 	})
 }
 
+// Whichever call publishes to a full owner, its node holds a bounded amount, and the same caller can still reach other queues.
+func TestFullOwnerOfLocalQueueHoldsUpNoOtherQueue(t *testing.T) {
+	m := bourse.Message{RoutingKey: "q", Body: make([]byte, 64<<10)}
+	atomically := func(ctx context.Context, b *bourse.Broker) error { return b.PublishAtomic(ctx, []bourse.Message{m}) }
+	for name, publish := range map[string]func(context.Context, *bourse.Broker) error{
+		"Publish":       func(ctx context.Context, b *bourse.Broker) error { return b.Publish(ctx, m) },
+		"PublishAtomic": atomically,
+		"PublishAtomic that gives up": func(ctx context.Context, b *bourse.Broker) error {
+			for ctx.Err() == nil {
+				brief, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
+				_ = atomically(brief, b) // the owner takes none
+				cancel()
+			}
+			return nil
+		},
+		"TryPublish": func(ctx context.Context, b *bourse.Broker) error {
+			begin := time.Now()
+			_, _ = b.TryPublish(ctx, m) // ErrWouldBlock is as good as nil
+			if time.Since(begin) > time.Second {
+				return errWaited
+			}
+			return nil
+		},
+	} {
+		for _, via := range []string{"node", "client"} {
+			simulateCase(t, name+"/"+via, func(t *testing.T) {
+				r := newLocalRoom(t, func(r *machineRoom) {
+					r.memoryLimit = localMemoryLimit
+					r.maxPending = localMaxPending / 4
+				})
+				r.declare(bourse.Queue{Name: "q"})
+				r.put(r.sender, "durable", 1)
+				b := r.sender.broker
+				if via == "client" {
+					b = clientOf(t, serveAt(t, b))
+				}
+				end := ownerFaults["full"].begin(r)
+				ctx, cancel := context.WithCancel(r.ctx)
+				var publishers sync.WaitGroup
+				defer publishers.Wait()
+				defer cancel()
+				for range localMaxPending / 2 {
+					publishers.Go(func() {
+						if err := publish(ctx, b); errors.Is(err, errWaited) {
+							t.Error(err)
+						}
+					})
+					passes(10 * time.Millisecond)
+				}
+				passes(5 * time.Second)
+				brief, cancelBrief := context.WithTimeout(r.ctx, time.Second)
+				defer cancelBrief()
+				_, err := b.Enqueue(brief, "durable", bourse.Message{})
+				r.ok(err)
+				stats, err := r.sender.broker.StatsContext(r.ctx)
+				r.ok(err)
+				require.Less(t, stats.Memory.Transient, int64(localMemoryLimit/4))
+				end()
+				passes(time.Second) // a client must not close with unconfirmed publishes
+			})
+		}
+	}
+}
+
+var errWaited = errors.New("TryPublish has waited for the owner")
+
 // A node that stops in order leaves no gap: its messages arrive, or their queue ends, or Close reports them.
 func TestSenderToLocalQueueCloses(t *testing.T) {
 	for name, c := range map[string]struct {

@@ -253,6 +253,20 @@ var localFeatures = map[string]func(t *testing.T, r *localRoom){
 		r.send(r.third, "q", bourse.Message{Body: []byte("new"), Transient: true})
 		r.next(r.subscribe(r.owner, "q"), "new")
 	},
+	"a publisher that knows the queue before its owner": func(t *testing.T, r *localRoom) {
+		r.network.Delay(r.processOf(r.sender).IP(), r.processOf(r.owner).IP(), 150*time.Millisecond)
+		declared := make(chan error)
+		go func() {
+			declared <- r.owner.broker.Declare(r.ctx, bourse.Queue{Name: "q", Transient: true, Exclusive: true})
+		}()
+		until(t, "a message is confirmed", func() bool {
+			_, err := r.third.broker.Enqueue(r.ctx, "q", bourse.Message{Body: []byte("first"), Transient: true})
+			return err == nil
+		})
+		r.ok(<-declared)
+		r.send(r.third, "q", bourse.Message{Body: []byte("second")})
+		r.next(r.subscribe(r.owner, "q"), "first")
+	},
 	"a snapshot and a backup": func(t *testing.T, r *localRoom) {
 		r.declare(bourse.Queue{Name: "q"})
 		r.put(r.sender, "durable", 2)
