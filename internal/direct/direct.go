@@ -51,7 +51,7 @@ type Log interface {
 type Owner interface {
 	// Ended reports whether the owner's session has ended, and with it all its local queues.
 	Ended() bool
-	// Targets returns the queues in the command of a confirmed message. It does not block.
+	// Targets returns the queues in the command of a publish, as far as they are not deleted. It does not block.
 	Targets(cmd []byte) []model.QueueID
 	// Refusing returns the queues that have refused a message for good, according to the answer. It does not block.
 	Refusing(engine.Answer) []model.QueueID

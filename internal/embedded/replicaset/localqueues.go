@@ -188,7 +188,9 @@ const heldShare = 32
 
 func (o localOwner) Ended() bool { return o.set.First.Metadata.SessionEnded(o.session) }
 
-func (localOwner) Targets(cmd []byte) []model.QueueID { return targetsOf(cmd) }
+func (o localOwner) Targets(cmd []byte) []model.QueueID {
+	return slices.DeleteFunc(targetsOf(cmd), o.set.env.Routes.Load().Deleted)
+}
 
 func targetsOf(cmd []byte) []model.QueueID {
 	r := wire.NewReader(cmd)

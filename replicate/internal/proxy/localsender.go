@@ -41,6 +41,7 @@ type localSender struct {
 	watching bool
 	idle     time.Duration // how long the owner has taken no command
 	silent   time.Duration // how long it has not replied at all, while this node had its lease
+	unswept  time.Duration // since sweepLocked last looked at the held commands
 	ended    bool          // the owner's session has ended
 	gap      gap
 	ending   bool // endQueues is running
@@ -239,10 +240,33 @@ func (s *localSender) settle(c *clientConn, applied uint64, full bool, answers [
 	}
 	if full {
 		s.stream.refused()
+		done = append(done, s.sweepLocked()...)
 	}
 	s.stream.send()
 	return done
 }
+
+// sweepLocked answers the held publishes whose queues are deleted. A full owner may take none for long, and a successor of such a queue
+// would wait with them. It is called after a refusal, when none is applied. The commands stay, since they have their numbers.
+func (s *localSender) sweepLocked() (gone []heldCommand) {
+	if s.unswept < s.env.Timing.Election() {
+		return nil
+	}
+	s.unswept = 0
+	for i, h := range s.stream.held {
+		if _, isPublish := h.proposal.(parkingProposal); isPublish && len(s.owner.Targets(h.cmd)) == 0 {
+			h.answer = s.owner.Gone()
+			gone = append(gone, h)
+			s.stream.held[i].proposal = answeredProposal{}
+		}
+	}
+	return gone
+}
+
+// answeredProposal replaces a held proposal that has its answer. Only Done is still called.
+type answeredProposal struct{ engine.Proposal }
+
+func (answeredProposal) Done(engine.Answer, error) {}
 
 // answerLocked ends the queues that have refused a confirmed message. That takes a change of a queue while the message was on its way.
 func (s *localSender) answerLocked(h *heldCommand, a engine.Answer) {
@@ -294,6 +318,7 @@ func (s *localSender) step(ended, hasLease bool) (removed []heldCommand, more bo
 	s.stream.poll()
 	s.idle += s.env.Timing.RTT
 	s.silent += s.env.Timing.RTT
+	s.unswept += s.env.Timing.RTT
 	if !hasLease {
 		s.silent = 0
 	}

@@ -333,6 +333,29 @@ func TestFullOwnerOfLocalQueueHoldsUpNoOtherQueue(t *testing.T) {
 
 var errWaited = errors.New("TryPublish has waited for the owner")
 
+// What is held for a deleted queue of a full owner goes to the successor of that queue, once, and holds up no later publish.
+func TestFullOwnerOfLocalQueueHoldsUpNoSuccessor(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		r := newLocalRoom(t, func(r *machineRoom) { r.memoryLimit = localMemoryLimit })
+		r.declare(bourse.Queue{Name: "q"})
+		end := ownerFaults["full"].begin(r)
+		r.send(r.sender, "q", bourse.Message{Body: []byte("held"), Transient: true})
+		r.ok(r.owner.broker.Delete(r.ctx, bourse.Queue{Name: "q"}))
+		r.ok(r.third.broker.Declare(r.ctx, bourse.Queue{Name: "q"}))
+		brief, cancel := context.WithTimeout(r.ctx, 2*time.Second)
+		defer cancel()
+		_, err := r.sender.broker.Enqueue(brief, "q", bourse.Message{Body: []byte("later")})
+		r.ok(err)
+		end()
+		passes(time.Second)
+		r.send(r.sender, "q", bourse.Message{Body: []byte("last")})
+		sub := r.subscribe(r.third, "q")
+		for _, body := range []string{"held", "later", "last"} {
+			r.ok(r.next(sub, body).Ack())
+		}
+	})
+}
+
 // A node that stops in order leaves no gap: its messages arrive, or their queue ends, or Close reports them.
 func TestSenderToLocalQueueCloses(t *testing.T) {
 	for name, c := range map[string]struct {
