@@ -67,10 +67,12 @@ var callsAfterEarly = map[string]func(earlyCall) error{
 	},
 	"Purge": func(x earlyCall) error { return one(x.b.Purge(x.ctx, x.queue)) },
 
-	"Stats":        func(x earlyCall) error { return oneOrStale(x.figuresIn(x.b.Stats(), nil)) },
+	"Stats": func(x earlyCall) error {
+		return oneOrStale(x.figuresIn(x.b.Stats(), nil)) //nolint:forbidigo // this form is under test
+	},
 	"StatsContext": func(x earlyCall) error { return oneOrStale(x.figuresIn(x.b.StatsContext(x.ctx))) },
 	"QueueStats": func(x earlyCall) error {
-		s, _ := x.b.QueueStats(x.queue)
+		s, _ := x.b.QueueStats(x.queue) //nolint:forbidigo // this form is under test
 		return oneOrStale(s, nil)
 	},
 	"QueueStatsContext": func(x earlyCall) error { return oneOrStale(x.b.QueueStatsContext(x.ctx, x.queue)) },
