@@ -168,7 +168,8 @@ func TestEveryCallWaitsForEarlyMessages(t *testing.T) {
 		"a slow node": func(s *earlyStage) func() {
 			s.leadElsewhere()
 			s.declare(queues...)
-			return s.refuse(s.subject, func(group uint64) bool { return group != 1 })
+			undo := s.refuse(s.subject, func(group uint64) bool { return group != 1 })
+			return func() { time.AfterFunc(2*time.Second, undo) } // by then the leaders have applied an update or a deletion by themselves
 		},
 		"replaced queues": func(s *earlyStage) func() {
 			time.AfterFunc(time.Millisecond, s.replace(queues...))
