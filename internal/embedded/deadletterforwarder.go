@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/embedded/replicaset"
+	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
@@ -42,6 +43,12 @@ const (
 	minMoveBackoff = time.Second
 	maxMoveBackoff = 16 * time.Second
 )
+
+// errOwnerAbsent means that the node of a local queue takes no messages. That mostly ends with its lease, and other nodes may be holding
+// dead letters back for this one then, see deadLetterOrder. So the backoff does not grow during the first ownerTries.
+var errOwnerAbsent = errtext.Errorf("its node is absent or at its memory limit")
+
+const ownerTries = 15
 
 // forwardTask is a forward effect with the progress made so far. It may also be the withdraw effect of a missed ack deadline. That one is
 // only logged, and comes here because its message must be read from the log for its ID.
@@ -111,7 +118,11 @@ func (f *forwarder) retryLater(task *forwardTask, err error) {
 	again.tries++
 	again.backlog = nil
 	progress.retryDue = true
-	f.broker.Clock.AfterFunc(min(minMoveBackoff<<min(task.tries, 10), maxMoveBackoff), func() {
+	doublings := task.tries
+	if errors.Is(err, errOwnerAbsent) {
+		doublings = max(doublings-ownerTries, 0)
+	}
+	f.broker.Clock.AfterFunc(min(minMoveBackoff<<min(doublings, 10), maxMoveBackoff), func() {
 		f.call(func() {
 			progress.retryDue = false
 			f.forward(&again)

@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/jobs/identity"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
@@ -253,6 +254,9 @@ func (m *move) copyTo(targets []model.QueueID) (complete bool, failure error) {
 		a := engine.Answer{Code: machine.AnswerGone}
 		if target := f.broker.Replicas.Of(id); target != nil {
 			a, err = m.source.Transfers.Send(f.Ctx, model.DeadLetterTransfer(m.task.Queue, m.task.Seq), target, id, m.appendMessage)
+			if target.Log.IsLocal() && errors.Is(err, commandlog.ErrStalled) {
+				err = errtext.Errorf("queue %q: %w", f.broker.QueueName(id), errOwnerAbsent)
+			}
 		}
 		switch {
 		case errors.Is(err, replica.ErrNotPending):

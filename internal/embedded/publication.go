@@ -278,7 +278,7 @@ func (p *publication) proposeTo(r *replica.Replica) {
 func (p *publication) findReplica(before *memoryRun) *replica.Replica {
 	var targets []model.QueueID
 	var err error
-	behind := p.broker.Replicas.Behind() // with a stale topology, a queue could miss the message
+	behind := p.broker.Replicas.BehindFor(&p.message) // with a stale topology, a queue could miss the message
 	if !behind {
 		targets, err = p.broker.route(&p.message, p.id(), p.few[:0])
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // MayLag reports whether this node's topology can be older than that of other nodes.
@@ -16,6 +17,15 @@ func (rs *Set) MayLag() bool { return rs.follower != nil }
 // Behind reports whether the topology may be far out of date, because this node has just started or was partitioned.
 func (rs *Set) Behind() bool {
 	return rs.follower != nil && (rs.Mode.mayBeStale() || rs.outdated.Load() || rs.follower.Behind())
+}
+
+// BehindFor is Behind for a publish. With FastTransient, a transient message does not wait for an election in the metadata group. Its routes
+// are current while this node has its lease, since a change of bindings waits for all nodes that have one.
+func (rs *Set) BehindFor(m *model.Message) bool {
+	if m.Transient && rs.MayConfirmEarly() {
+		return rs.outdated.Load()
+	}
+	return rs.Behind()
 }
 
 // Stale reports whether what this node reads from r may be far out of date. A proxy knows for itself whether a host has answered.

@@ -318,3 +318,19 @@ func TestFeaturesOfLocalQueues(t *testing.T) {
 		simulateCase(t, name, func(t *testing.T) { try(t, newLocalRoom(t)) })
 	}
 }
+
+// The metadata group needs an election, and the lease of the publisher's node outlasts that.
+func TestTransientPublishWaitsForNoElection(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		r := newLocalRoom(t)
+		r.declare(bourse.Queue{Name: "q"})
+		r.send(r.third, "q", bourse.Message{})
+		r.keepLinks([2]*instance{r.owner, r.third})
+		for range 200 {
+			begin := time.Now()
+			r.send(r.third, "q", bourse.Message{Transient: true})
+			require.Zero(t, time.Since(begin))
+			passes(10 * time.Millisecond)
+		}
+	})
+}
