@@ -45,6 +45,8 @@ type channel struct {
 	publishes []publish // publishes that the confirmer has not taken yet
 	pending   int       // unconfirmed publishes
 	toConfirm sync.Cond // signalled when publishes grows or tornDown is set
+
+	late lateConfirms
 }
 
 func newChannel(c *connection, id uint16) *channel {

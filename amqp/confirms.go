@@ -96,19 +96,37 @@ func (ch *channel) confirm() {
 		if len(batch) == 0 {
 			return
 		}
-		for rest := batch; len(rest) > 0; {
-			select {
-			case <-rest[0].confirm.Done():
-			case <-c.ctx.Done():
-				return // the broker still completes the publishes
-			}
-			rest = rest[ch.report(rest):]
+		if !ch.confirmAll(batch) {
+			return // the broker still completes the publishes
 		}
 		clear(batch)
 		if cap(batch) > 64 && len(batch) < cap(batch)/8 {
 			batch = nil // free the memory of a burst
 		}
 	}
+}
+
+// confirmAll reports the outcomes of a batch, or leaves them to confirmLater. It returns false if the connection ends first.
+func (ch *channel) confirmAll(batch []publish) bool {
+	defer ch.late.endBatch()
+	for len(batch) > 0 {
+		done := batch[0].confirm.Done()
+		select {
+		case <-done:
+			batch = batch[ch.report(batch):]
+			continue
+		default:
+		}
+		select {
+		case <-done:
+		case <-ch.late.deadline(ch.conn.broker):
+			ch.confirmLater(batch[0])
+			batch = batch[1:]
+		case <-ch.conn.ctx.Done():
+			return false
+		}
+	}
+	return true
 }
 
 // report sends the client the outcome of publishes[0], which must be done. If it has succeeded, one ack also covers the successful
@@ -120,7 +138,8 @@ func (ch *channel) report(publishes []publish) int {
 	if err != nil {
 		ch.fail(err, frame.BasicPublish)
 	}
-	for how == accepted && n < len(publishes) && succeeded(publishes[n].confirm) {
+	together := how == accepted && ch.late.waiting.Load() == 0
+	for together && n < len(publishes) && succeeded(publishes[n].confirm) {
 		bytes += publishes[n].bytes
 		n++
 	}

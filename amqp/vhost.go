@@ -156,7 +156,8 @@ func (v *vhost) check(d bourse.Declaration) error {
 // findQueue returns a queue that c may use. The errors match bourse.ErrNotFound and bourse.ErrLocked.
 func (v *vhost) findQueue(c *connection, name string) (bourse.Queue, error) {
 	q, err := v.readQueue(name)
-	if errors.Is(err, bourse.ErrNotFound) && v.clustered() { // check asks the other nodes
+	locked := err == nil && q.Exclusive && v.ownerOf(name) == nil        // another node may just have deleted it
+	if (locked || errors.Is(err, bourse.ErrNotFound)) && v.clustered() { // check asks the other nodes
 		if err := v.check(bourse.Queue{Name: name}); err != nil && !isAny(err, bourse.ErrPrecondition, bourse.ErrInvalid) {
 			return q, err
 		}

@@ -146,6 +146,9 @@ func (*Broker) Briefly(ctx context.Context) (context.Context, context.CancelFunc
 
 func (b *Broker) Known() *topology.Topology { return b.Routes.Load() }
 
+// HasLocalQueues reports whether some node may have exclusive queues in its memory. Package amqp finds this method by its name.
+func (b *Broker) HasLocalQueues() bool { return b.Replicas.HasLocalQueues() }
+
 func (b *Broker) HandOver() {
 	b.early.stop()
 	b.Mode.HandOver()

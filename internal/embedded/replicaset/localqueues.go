@@ -165,6 +165,9 @@ func (l *localQueues) stop() {
 	l.stopped = true
 }
 
+// HasLocalQueues reports whether this node has a replica or a proxy for local queues.
+func (rs *Set) HasLocalQueues() bool { return rs.locals.used.Load() }
+
 func (rs *Set) isLocal(id model.QueueID) bool {
 	r := rs.Of(id)
 	return r != nil && r.Log.IsLocal()

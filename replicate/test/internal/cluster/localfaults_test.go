@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	amqp091 "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
@@ -390,4 +391,46 @@ func TestSenderToLocalQueueCloses(t *testing.T) {
 			require.ErrorIs(t, err, bourse.ErrNotFound)
 		})
 	}
+}
+
+func TestAMQPConfirmsOvertakeAReplyToADeadOwner(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		r := newLocalRoom(t)
+		r.declare(bourse.Queue{Name: "reply"})
+		r.put(r.sender, "durable", 0)
+		r.lead(r.sender, r.groupOf("durable"))
+		channel := r.amqpChannel(r.sender)
+		r.ok(channel.Confirm(false))
+		publish := func(queue string) *amqp091.DeferredConfirmation {
+			confirm, err := channel.PublishWithDeferredConfirm("", queue, false, false, amqp091.Publishing{})
+			r.ok(err)
+			return confirm
+		}
+		r.crash(r.owner)
+		reply, begin := publish("reply"), time.Now()
+		var last *amqp091.DeferredConfirmation
+		for range 5000 { // more than a connection may have unconfirmed
+			last = publish("durable")
+		}
+		require.True(t, last.Wait())
+		require.Less(t, time.Since(begin), time.Second)
+		require.False(t, reply.Acked())
+		require.True(t, reply.Wait())
+	})
+}
+
+// A client that reconnects may find its exclusive queue on a node that has not learned of the deletion.
+func TestAMQPClientDeclaresItsQueueAgainAtAnotherNode(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		r := newLocalRoom(t)
+		first, second := r.amqpChannel(r.owner), r.amqpChannel(r.third)
+		_, err := first.QueueDeclare("q", false, false, true, false, nil)
+		r.ok(err)
+		r.statsOf(r.third, "q", func(bourse.QueueStats) bool { return true })
+		r.network.Delay(r.processOf(r.sender).IP(), r.processOf(r.third).IP(), 100*time.Millisecond)
+		_, err = first.QueueDelete("q", false, false, false)
+		r.ok(err)
+		_, err = second.QueueDeclare("q", false, false, true, false, nil)
+		r.ok(err)
+	})
 }
