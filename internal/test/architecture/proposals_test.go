@@ -23,14 +23,15 @@ var optionalMethods = map[string]string{
 type needs struct{ methods, why string }
 
 var proposals = map[string]needs{
-	"embedded.publication": {"Patience Early Wakes Confirmed Park AppendHead", "it adds data, and most publishers wait for it"},
-	"embedded.autoBatch":   {"Patience Early Wakes", "publishes in a single process"},
-	"embedded.branch":      {"Patience Early Confirmed Park AppendHead", "a publish to one of several logs; only the last answer wakes"},
-	"replica.Waiter":       {"Patience Early", "a publish that has waited for room, which is too rare to be tuned"},
-	"proxy.receivedStream": {"", "it goes only to a log in memory"},
-	"embedded.scheduleRun": {"", "it adds data, no caller waits for it, and users may rely on the state of its schedule"},
-	"embedded.move":        {"Early Moves", "it copies a dead letter, and no caller waits for it"},
-	"embedded.discard":     {"Frees", "it drops a dead letter, and no caller waits for it"},
+	"embedded.publication":   {"Patience Early Wakes Confirmed Park AppendHead", "it adds data, and most publishers wait for it"},
+	"embedded.autoBatch":     {"Patience Early Wakes", "publishes in a single process"},
+	"embedded.branch":        {"Patience Early Confirmed Park AppendHead", "a publish to one of several logs; only the last answer wakes"},
+	"replica.Waiter":         {"Patience Early", "a publish that has waited for room, which is too rare to be tuned"},
+	"proxy.receivedStream":   {"", "it goes only to a log in memory"},
+	"proxy.answeredProposal": {"", "it only stands in for a proposal that has ended"},
+	"embedded.scheduleRun":   {"", "it adds data, no caller waits for it, and users may rely on the state of its schedule"},
+	"embedded.move":          {"Early Moves", "it copies a dead letter, and no caller waits for it"},
+	"embedded.discard":       {"Frees", "it drops a dead letter, and no caller waits for it"},
 
 	"replicaset.queueUpdate": {"Frees", "the change is decided already, and no caller waits for it"},
 	"commandlog.proposal":    {"Early Frees Moves", "any other command; its Durability gives the answers"},
