@@ -85,7 +85,7 @@ func (s search) find(t *testing.T, program string) {
 func searches() []search {
 	return slices.Concat(
 		plantedInDurableJobs(), plantedInLeases(), plantedInProbes(), plantedInEngines(), plantedInContainment(), plantedInSickNodes(),
-		plantedInOutages(), plantedInPaths())
+		plantedInOutages(), plantedInPaths(), plantedInTransients())
 }
 
 func plantedInEngines() []search {

@@ -5,6 +5,7 @@ package faults
 // Config.FastTransient, and what must become of transient messages and exclusive queues. Package app has their workloads.
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -170,7 +171,7 @@ func (r *run) loseOwner() {
 		began := time.Now()
 		restore := r.takeAway(m)
 		flooded := make(<-chan app.Reply)
-		floods := r.oneIn(2)
+		floods := !r.oneIn(4)
 		if floods {
 			flooded = r.send(pick(r, others...), app.Order{Verb: app.Flood, Count: 100, Bytes: 128 << 10, Duration: 2 * time.Second})
 		}
@@ -180,7 +181,7 @@ func (r *run) loseOwner() {
 		for _, other := range others {
 			r.survey(other)
 		}
-		r.last(max(0, pick(r, 0, 0, lease/2, 3*lease/2)-time.Since(began)))
+		r.last(max(0, cmp.Or(r.Duration, pick(r, 0, 0, lease/2, 3*lease/2))-time.Since(began)))
 		restore()
 		r.until("the flood is over", settleLimit, func() bool { return !floods || len(flooded) > 0 })
 	})
