@@ -198,7 +198,9 @@ func (a *app) shutDown(method StopMethod) error {
 		errs = append(errs, a.amqp.Shutdown(ctx))
 	}
 	err := errors.Join(errs...)
-	a.emit(history.Event{Kind: history.Closed, Text: errorText(err)})
+	if !errors.Is(err, bourse.ErrStorage) { // the node has failed, or has left its log open, which is as good as a crash
+		a.emit(history.Event{Kind: history.Closed, Text: errorText(err)})
+	}
 	return err
 }
 
