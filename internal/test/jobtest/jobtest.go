@@ -41,8 +41,13 @@ func (c *callers) declare(ds ...bourse.Declaration) {
 // enqueue returns the id of the message.
 func (c *callers) enqueue(queue string, m bourse.Message) string {
 	c.Helper()
-	id, err := c.next().Enqueue(c.ctx, queue, m)
+	b := c.next()
+	id, err := b.Enqueue(c.ctx, queue, m)
 	require.NoError(c, err)
+	if m.Transient { // a node may have confirmed it early, and then only its own reads wait for it
+		_, err = b.CurrentStats(c.ctx, queue)
+		require.NoError(c, err)
+	}
 	return id
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/jobtest"
 	"github.com/boursemq/bourse/replicate"
 )
 
@@ -443,6 +444,16 @@ func TestSemanticsWithFastTransient(t *testing.T) {
 		runCases(t, "transient: ", variant{transient: true}, every, all[1])
 		runCases(t, "both: ", variant{exclusive: true, transient: true}, every, all[2])
 	}
+	onFastClusters(t, run)
+	if *long {
+		t.Run("jobs", func(t *testing.T) {
+			onFastClusters(t, func(t *testing.T, all []*bourse.Broker) { jobtest.RunInBubble(t, all...) })
+		})
+	}
+}
+
+// onFastClusters runs a test with Config.FastTransient: on nodes that store every queue, through their clients, and on proxies.
+func onFastClusters(t *testing.T, run func(*testing.T, []*bourse.Broker)) {
 	hosts := func(t *testing.T) *brokers {
 		c := newCluster(t)
 		for i := range c.cfgs {

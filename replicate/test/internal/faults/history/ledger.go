@@ -37,6 +37,7 @@ type Ledger struct {
 	pending  []*posting          // confirmed, and not settled yet
 	closes   map[int]bool        // by process: whether its shutdown has reported lost messages
 	ends     map[int]bool        // by process
+	moves    map[int][]time.Time // by process: when that client may have changed its server
 	crashed  time.Time           // when a process has last crashed, or reported such a loss
 }
 
@@ -57,7 +58,7 @@ func (q *inbox) exclusive() bool { return q.listens.Kind == Listens }
 
 // NewLedger returns a ledger that knows one replicated queue, which is bound to an exchange.
 func NewLedger(queue, exchange string) *Ledger {
-	l := &Ledger{messages: map[string]*posting{}, closes: map[int]bool{}, ends: map[int]bool{}}
+	l := &Ledger{messages: map[string]*posting{}, closes: map[int]bool{}, ends: map[int]bool{}, moves: map[int][]time.Time{}}
 	l.queues = map[string]*inbox{queue: {listens: Event{Name: exchange}, byStream: map[string][]Event{}}}
 	return l
 }
@@ -76,6 +77,8 @@ func (l *Ledger) Add(e Event) {
 		l.hear(e)
 	case Deaf:
 		l.end(l.queues[e.Queue], e.At)
+	case Reconnects:
+		l.moves[e.Process] = append(l.moves[e.Process], e.At)
 	case Closed:
 		l.closes[e.Process] = strings.Contains(e.Text, "transient")
 	case Ended:
@@ -172,7 +175,7 @@ func (l *Ledger) judge(owing *Result, m *posting, queue string) bool {
 		if n == number {
 			copies = append(copies, e)
 		}
-		if n > number && len(copies) == 0 && overtaker.Kind == "" && Promise(m.sends.Text) != DeadLetter {
+		if n > number && len(copies) == 0 && overtaker.Kind == "" && l.precedes(m, l.messages[e.Name]) {
 			overtaker = e
 		}
 	}
@@ -191,6 +194,17 @@ func (l *Ledger) judge(owing *Result, m *posting, queue string) bool {
 		owing.wrongf(53, about, "was confirmed, and is lost%s", past(overtaker))
 	}
 	return len(copies) > 0
+}
+
+// precedes reports whether a message must arrive before a later one of its stream. Transient messages of a client do so only while it
+// keeps its server. later is nil if its events have not been read yet.
+func (l *Ledger) precedes(m, later *posting) bool {
+	if promise := Promise(m.sends.Text); promise != Fast {
+		return promise == Plain
+	}
+	return !slices.ContainsFunc(l.moves[m.sends.Process], func(at time.Time) bool {
+		return !at.Before(m.sends.At) && (later == nil || later.confirmed.IsZero() || !at.After(later.confirmed))
+	})
 }
 
 func past(overtaker Event) string {

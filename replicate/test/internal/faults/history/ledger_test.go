@@ -27,6 +27,8 @@ func TestTheLedgerIsChecked(t *testing.T) {
 		{"", two + "2 heard q/s.2 1;2 deaf q/- 0"},
 		{"", listens + "1 sends y/s.1 0 0 fast"},
 		{"", listens + sent("q", "s.1", DeadLetter) + "2 heard q/s.1 1;2 heard q/s.1 1"},
+		{"", one + "1 reconnects - 0;" + sent("y", "s.2", Fast) + "2 heard q/s.2 1;2 heard q/s.1 1"},
+		{"I54", two + "1 reconnects - 0;2 heard q/s.2 1;2 heard q/s.1 1"},
 		{"I52", one},
 		{"I52", listens + sent("q", "s.1", Plain)},
 		{"I52", one + "3 ended - 0"},
