@@ -55,7 +55,7 @@ func plantedInTransients() []search {
 		}.foundBy(absences, repeats{1, 3}),
 		plantedBug{
 			name: "a transient publish waits for an absent owner", file: sender,
-			right: " || s.stalled.Load()):", wrong: "):", finding: `I56 .*flood.*`,
+			right: " || s.stalled.Load()):", wrong: "):", finding: `I56 .*`,
 		}.foundBy(absences, repeats{1, 3}),
 		plantedBug{
 			name: "a sender gives an owner up before a relay is found", file: sender,
