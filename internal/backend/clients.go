@@ -13,6 +13,8 @@ import (
 // EarlyConfirmer is implemented by a Backend that may confirm a transient message before it is stored. A server asks it before a client
 // moves to another server. The client's next messages would otherwise overtake its earlier ones.
 type EarlyConfirmer interface {
+	// ConfirmsEarly reports whether it does. The result never changes.
+	ConfirmsEarly() bool
 	// AwaitConfirmed waits for up to half a second, and reports whether all messages that were confirmed before the call have arrived.
 	AwaitConfirmed() (all bool)
 }

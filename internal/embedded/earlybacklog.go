@@ -344,6 +344,9 @@ func (l *earlyBacklog) awaitBriefly(limit time.Duration, names ...string) (late 
 	return late
 }
 
+// ConfirmsEarly implements backend.EarlyConfirmer.
+func (b *Broker) ConfirmsEarly() bool { return b.FastTransient }
+
 // AwaitConfirmed implements backend.EarlyConfirmer.
 func (b *Broker) AwaitConfirmed() (all bool) {
 	return len(b.early.awaitBriefly(briefWait, b.early.names()...)) == 0

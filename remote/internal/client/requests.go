@@ -208,6 +208,9 @@ func (s *session) sendLocked(r *request) {
 		b := wire.AppendString(wire.AppendUvarint(s.link.BeginAs(class, protocol.FrameCall), r.id), r.call)
 		s.link.End(append(b, s.argumentsOf(r)...))
 	} else {
+		if r.message.Transient && r.sender == nil && slices.Contains(s.features, protocol.FeatureEarlyConfirms) {
+			r.message.Transient = false // the message is relayed, and its sender does not learn when this session ends
+		}
 		s.link.End(protocol.AppendPublish(s.link.BeginAs(class, protocol.FramePublish), r.id, r.made, &r.message, r.payload))
 	}
 	s.flush()

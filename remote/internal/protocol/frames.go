@@ -17,6 +17,11 @@ const FeatureJobs = "jobs"
 // FeatureAddedTo is among Hello.Features if the client reads a model.Acceptance in full. Others would take its queues for a duplicate.
 const FeatureAddedTo = "added_to"
 
+// FeatureEarlyConfirms is among Welcome.Features if the server confirms transient messages before it stores them. It is among
+// Hello.Features if the client then keeps the floor of its stamps across sessions. With any other floor a queue could take such a message
+// for a late copy, so Message.Transient is cleared, and the message is stored before its confirm.
+const FeatureEarlyConfirms = "early_confirms"
+
 // FeatureOperator is among Hello.Features if the client only reads statistics and changes the members of a cluster. A node that has had no
 // majority since its start accepts only such clients. An earlier release refuses them like all others.
 const FeatureOperator = "operator"

@@ -119,7 +119,7 @@ func (s *Server) handshake(conn *connection, local bool, end func()) error {
 	if err == nil {
 		c.setToken(id)
 		welcome = protocol.Welcome{
-			Version: protocol.Version, Features: features, Session: c.secret, Received: c.link.Received(), Lease: s.Lease,
+			Version: protocol.Version, Features: c.features(), Session: c.secret, Received: c.link.Received(), Lease: s.Lease,
 			Resumable: !local, MaxBodyBytes: int(s.maxBodyBytes.Load()), Now: s.clock.Now(), Health: s.backend.Health(),
 			Token: id.state(), Identity: s.backend.Identity(), Relays: c.mayRelay(),
 		}
@@ -160,6 +160,13 @@ func (s *Server) probe(hello *protocol.Hello) protocol.Welcome {
 }
 
 var features = allFeatures()
+
+func (c *session) features() []string {
+	if c.confirmsEarly() {
+		return append(slices.Clip(features), protocol.FeatureEarlyConfirms)
+	}
+	return features
+}
 
 func allFeatures() []string {
 	named := []string{protocol.FeatureJobs, protocol.FeatureAMQP, protocol.FeaturePieces, protocol.FeatureGrace}
@@ -239,6 +246,7 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 	c.limited = limited
 	c.grantLeases(hello)
 	c.readsAddedTo = slices.Contains(hello.Features, protocol.FeatureAddedTo)
+	c.dropsTransient = c.confirmsEarly() && !slices.Contains(hello.Features, protocol.FeatureEarlyConfirms)
 	c.takesHandles = slices.Contains(hello.Features, protocol.JournalValue.Name)
 	c.workerName = backend.ProcessName(hello.Program, hello.Host, hello.PID)
 	c.known = protocol.KnownSettings(hello.Features)

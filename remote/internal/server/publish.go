@@ -150,6 +150,7 @@ func (c *session) submit(with *submitter, d *decodedPublish, mayBlock bool) bool
 	with.stamp = d.stamp
 	with.stamp.Sender = with.sender
 	id := model.MessageID{Instance: d.id.Instance, Number: d.id.Number, Stamp: &with.stamp}
+	d.m.Transient = d.m.Transient && !c.dropsTransient
 	pending := c.backend.Relay(with.ctx, d.m, id, mayBlock, d.request)
 	c.mu.Lock()
 	d.cancel = nil
@@ -272,10 +273,15 @@ func (p *publisher) await(c *session, timeout time.Duration) {
 	p.awaitMark(c, mark, timeout)
 }
 
+func (c *session) confirmsEarly() bool {
+	early, ok := c.backend.(backend.EarlyConfirmer)
+	return ok && early.ConfirmsEarly()
+}
+
 // awaitConfirmed waits briefly for the messages that the backend confirms before it stores them, and reports whether none is left.
 func (c *session) awaitConfirmed() bool {
 	early, ok := c.backend.(backend.EarlyConfirmer)
-	if !ok {
+	if !ok || !early.ConfirmsEarly() {
 		return true
 	}
 	c.publisher.await(c, finishTimeout)

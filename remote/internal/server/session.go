@@ -52,6 +52,7 @@ type session struct {
 	newcomer             bool        // see waivers.take
 	takesHandles         bool        // it knows protocol.JournalValue
 	workerName           string
+	dropsTransient       bool // the backend confirms early, and the client lacks protocol.FeatureEarlyConfirms
 	readsAddedTo         bool // the client has protocol.FeatureAddedTo
 	limited              bool // see servesOnlyOperator
 

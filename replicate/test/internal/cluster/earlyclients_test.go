@@ -137,3 +137,24 @@ func TestAClientThatFollowsTheLeaderOvertakesNoEarlyMessage(t *testing.T) {
 		s.requireNumbers(s.b, "q", count)
 	})
 }
+
+// The client behind a relaying server does not learn when that server changes its node, so it cannot keep its floor.
+func TestARelayedClientGetsNoEarlyConfirm(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		s := newEarlyStage(t)
+		s.declare(bourse.Queue{Name: "own"})
+		direct := clientOf(t, serveAt(t, s.b))
+		relayed := clientOf(t, serveAt(t, direct))
+		accept := s.refuse(s.subject, func(group uint64) bool { return group != 1 })
+		s.ok(direct.Publish(s.ctx, transient("own", 0)))
+		confirm := relayed.PublishAsync(s.ctx, transient("own", 1))
+		passes(moment)
+		select {
+		case <-confirm.Done():
+			t.Errorf("the publish has ended before it was stored: %v", confirm.Err())
+		default:
+		}
+		accept()
+		s.ok(confirm.Wait(s.ctx))
+	})
+}
