@@ -1,6 +1,9 @@
 package storage
 
-import "time"
+import (
+	"errors"
+	"time"
+)
 
 const (
 	// maxFlushBytes is the size from which a batch gains more from the pipeline, which writes one piece while the next is copied.
@@ -8,6 +11,8 @@ const (
 	// markerDelay is how long a log must be idle after a Flush to get a durability marker. Any record that comes sooner does as well.
 	markerDelay = 20 * time.Millisecond
 )
+
+var errFlushAborted = errors.New("a panic has interrupted a commit")
 
 // flusher does the work of the writer, the syncer and the committer on the goroutine that calls Flush. It takes a batch only while all
 // three are idle, and the writer takes none meanwhile. So whoever has the batch owns the fields of the writer and the committer.
@@ -29,11 +34,14 @@ func (f *flusher) flush() {
 		return
 	}
 	defer f.giveBack()
+	aborted := errFlushAborted
+	defer func() { _ = f.state.fail(aborted) }() // The caller may recover, and no later record must follow a batch that is half done.
 	f.writer.process(b, err)
 	if b.err == nil && b.needsFsync() {
 		_ = f.syncer.syncTo(b.lastSegment, b.last) // The committer gets the error from progress.
 	}
 	f.committer.process(b)
+	aborted = nil
 }
 
 // take is nextBatch for a caller. It returns nil if it leaves the records to the writer.

@@ -108,3 +108,14 @@ func TestCloseWaitsForFlush(t *testing.T) {
 		}
 	})
 }
+
+func TestPanicInFlushFailsTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, _ := open(t, "d", Options{FS: &MemFS{}, SegmentBytes: 4096, Commit: func([]Committed, error) { panic("a bug") }})
+		synctest.Wait()
+		require.NoError(t, l.AppendBuffered(1, true, raw("first")))
+		require.Panics(t, l.Flush)
+		require.ErrorIs(t, l.Append(1, true, raw("second")), ErrFailed)
+		require.ErrorIs(t, l.Close(), ErrFailed)
+	})
+}
