@@ -20,7 +20,6 @@ type op struct {
 	id, salt, drop uint64 // drop is the id of the body to drop, or 0 to add one
 	size           int
 	sync           bool
-	flush          bool // it is appended with AppendBuffered and Flush
 }
 
 func (o op) AppendTo(dst []byte) []byte {
@@ -221,12 +220,7 @@ func (a *app) append(o op) error {
 	o.id = uint64(len(a.ops) + 1)
 	a.ops = append(a.ops, o)
 	a.mu.Unlock()
-	add := a.log.Append
-	if o.flush {
-		add = a.log.AppendBuffered
-		defer a.log.Flush()
-	}
-	err := add(o.id%3, o.sync, o)
+	err := a.log.Append(o.id%3, o.sync, o)
 	if err != nil {
 		a.mu.Lock()
 		a.ops = a.ops[:len(a.ops)-1]
@@ -297,7 +291,6 @@ func (a *app) work(rng *rand.Rand, steps int) error {
 				o = op{salt: salt, drop: id, sync: rng.Intn(4) == 0}
 			}
 		}
-		o.flush = (salt+uint64(i/4))%2 == 0
 		if err := a.room(a.append(o)); err != nil {
 			return err
 		}

@@ -42,11 +42,6 @@ type appender struct {
 	callbacks []func() // passed to BeforeWrite and not yet called
 	poked     bool     // Options.Commit must be called, even with an empty batch
 	markerDue bool     // there may be durable records that no later record declares durable
-
-	buffering  bool // the record that is being added does not wake the writer
-	writerIdle bool // the writer waits in nextBatch
-	flushing   bool // a caller of Flush does the work of the writer
-	taken      int  // batches that were taken and not yet released
 }
 
 // resume starts appending to s, which is empty, with the sequence number first. Recovery calls it once.
@@ -66,19 +61,6 @@ func (a *appender) append(k kind, stream uint64, sync durability, adds bool, p P
 	a.state.Lock()
 	defer a.state.Unlock()
 	return a.appendLocked(k, stream, sync, adds, p)
-}
-
-// appendBuffered implements Log.AppendBuffered.
-func (a *appender) appendBuffered(stream uint64, sync durability, adds bool, p Payload) error {
-	a.state.Lock()
-	defer a.state.Unlock()
-	a.buffering = a.open.bytes < maxFlushBytes
-	_, err := a.appendLocked(kindData, stream, sync, adds, p)
-	a.buffering = false
-	if err != nil {
-		a.state.wakeWriterLocked() // The caller may wait for space, which the records before this one must not hold up.
-	}
-	return err
 }
 
 // appendMany implements Log.AppendMany.
@@ -237,7 +219,7 @@ func (a *appender) addLocked(c *chunk, k kind, stream uint64, sync durability, n
 }
 
 // enqueueLocked extends the used part of c by size bytes, adds all bytes of c that are in no batch yet to the open batch, and wakes the
-// writer unless the record is buffered.
+// writer.
 func (a *appender) enqueueLocked(c *chunk, size int) {
 	b := a.open
 	c.used += size
@@ -253,9 +235,7 @@ func (a *appender) enqueueLocked(c *chunk, size int) {
 		c.pins++
 	}
 	c.queued = c.used
-	if !a.buffering {
-		a.state.wakeWriterLocked()
-	}
+	a.state.wakeWriterLocked()
 }
 
 // rotateLocked ends the current segment and continues in the first spare. It grows the spare if a record of size bytes would not fit.
@@ -348,11 +328,9 @@ func (a *appender) runCallbacksLocked() bool {
 func (a *appender) nextBatch(gather func()) (*batch, error) {
 	for {
 		a.state.Lock()
-		a.writerIdle = true
-		for a.flushing || !a.hasWorkLocked() {
+		for len(a.open.pieces) == 0 && len(a.callbacks) == 0 && !a.state.closingLocked() && !a.poked {
 			a.state.awaitWorkLocked()
 		}
-		a.writerIdle = false
 		if gather != nil {
 			a.state.Unlock()
 			gather()
@@ -362,34 +340,21 @@ func (a *appender) nextBatch(gather func()) (*batch, error) {
 			a.state.Unlock()
 			continue // The callbacks appended nothing. That does not mean that the log is closing.
 		}
-		failed := a.state.failureLocked()
+		b, failed := a.open, a.state.failureLocked()
+		b.poked = a.poked
+		a.poked = false
 		if a.state.closingLocked() {
-			a.open.sync = true
-			a.open.syncFirst = true
+			b.sync = true
+			b.syncFirst = true
 		}
-		if len(a.open.pieces) == 0 && !a.poked {
+		if len(b.pieces) == 0 && !b.poked {
 			a.state.Unlock()
 			return nil, failed
 		}
-		b := a.takeLocked()
+		a.open = a.newBatchLocked()
 		a.state.Unlock()
 		return b, failed
 	}
-}
-
-// hasWorkLocked reports whether the writer has anything to do.
-func (a *appender) hasWorkLocked() bool {
-	return len(a.open.pieces) > 0 || len(a.callbacks) > 0 || a.state.closingLocked() || a.poked
-}
-
-// takeLocked returns the open batch, and opens a new one.
-func (a *appender) takeLocked() *batch {
-	b := a.open
-	b.poked = a.poked
-	a.poked = false
-	a.open = a.newBatchLocked()
-	a.taken++
-	return b
 }
 
 func (a *appender) newBatchLocked() *batch {
@@ -411,7 +376,6 @@ func (a *appender) release(b *batch, settled bool) (idle bool) {
 		p.chunk.pins--
 	}
 	a.pending -= b.bytes
-	a.taken--
 	a.markerDue = a.markerDue || b.sync && len(b.owners) > 0
 	b.reset()
 	if cap(b.owners) <= maxReusedRecords && len(a.idle) < maxIdleBatches {
@@ -429,7 +393,7 @@ func (a *appender) settle() (idle bool) {
 }
 
 func (a *appender) settleLocked() (idle bool) {
-	if a.pending == 0 && a.markerDue && !a.flushing { // After a flush, a timer asks for the marker.
+	if a.pending == 0 && a.markerDue {
 		a.appendMarkerLocked()
 		a.markerDue = false
 	}

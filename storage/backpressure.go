@@ -14,10 +14,6 @@ type Impatient interface {
 // waitLocked waits until there may be room for p. It returns an error if the record can no longer be appended, and releases the lock while
 // it waits.
 func (a *appender) waitLocked(p Payload, adds bool) error {
-	if a.buffering { // Only the writer can make room, and other appends get the lock meanwhile.
-		a.buffering = false
-		a.state.wakeWriterLocked()
-	}
 	var err error
 	if i, ok := p.(Impatient); ok {
 		err = a.state.awaitRoomOrContextLocked(i)

@@ -1,7 +1,5 @@
 package storage
 
-import "sync/atomic"
-
 // committer is the last stage of the commit pipeline. It passes each batch to Options.Commit, and then returns it to the appender. It also
 // passes the progress of the syncer to Options.Fsynced.
 type committer struct {
@@ -16,9 +14,7 @@ type committer struct {
 	reclaimer *reclaimer
 	in        <-chan *batch // sent and closed by the writer
 
-	idle atomic.Bool // the goroutine waits for nothing but the next batch
-
-	// Owned by the committer's goroutine, or by the flusher.
+	// Owned by the committer's goroutine.
 	records []Committed // the reused buffer for the argument of commit
 	durable uint64      // the last sequence number that is known to be durable
 	awaited uint64      // the end of the last batch that was committed and needs an fsync
@@ -32,33 +28,28 @@ type committer struct {
 // run is the committer's goroutine. It ends after the writer, when no committed record waits for an fsync any more.
 func (c *committer) run() {
 	for b := c.next(); b != nil; b = c.next() {
-		c.process(b)
+		c.decide(b)
+		bytes := 0 // A batch that holds only the compactor's records does not count as churn.
+		if len(b.owners) > 0 {
+			bytes = b.bytes
+			c.reclaimer.noteAppend()
+		}
+		segmentsChanged := len(b.moves) > 0
+		if b.err == nil && (len(b.owners) > 0 || b.internal) {
+			c.refs.addLogged(b.bytes)
+			c.refs.setCommitted(commitPoint{next: b.last + 1, end: b.end})
+			if c.segments.setCommitted(b.end.segment()) {
+				segmentsChanged = true
+			}
+		}
+		c.applyMoves(b)
+		if c.commit != nil && (len(b.owners) > 0 || b.poked) {
+			c.callCommit(b)
+		}
+		idle := c.appender.release(b, c.settled())
+		c.reclaimer.afterBatch(bytes, segmentsChanged, idle)
 	}
 	_ = c.awaitFsync(c.awaited) // Options.Fsynced gets the error.
-}
-
-// process commits a written batch, and returns it to the appender.
-func (c *committer) process(b *batch) {
-	c.decide(b)
-	bytes := 0 // A batch that holds only the compactor's records does not count as churn.
-	if len(b.owners) > 0 {
-		bytes = b.bytes
-		c.reclaimer.noteAppend()
-	}
-	segmentsChanged := len(b.moves) > 0
-	if b.err == nil && (len(b.owners) > 0 || b.internal) {
-		c.refs.addLogged(b.bytes)
-		c.refs.setCommitted(commitPoint{next: b.last + 1, end: b.end})
-		if c.segments.setCommitted(b.end.segment()) {
-			segmentsChanged = true
-		}
-	}
-	c.applyMoves(b)
-	if c.commit != nil && (len(b.owners) > 0 || b.poked) {
-		c.callCommit(b)
-	}
-	idle := c.appender.release(b, c.settled())
-	c.reclaimer.afterBatch(bytes, segmentsChanged, idle)
 }
 
 // settled reports whether no committed record waits for an fsync.
@@ -77,8 +68,6 @@ func (c *committer) next() *batch {
 			}
 		}
 	}
-	c.idle.Store(true)
-	defer c.idle.Store(false)
 	return <-c.in
 }
 

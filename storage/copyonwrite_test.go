@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -217,35 +216,4 @@ type lengthOf int
 func (n *lengthOf) Write(b []byte) (int, error) {
 	*n += lengthOf(len(b))
 	return len(b), nil
-}
-
-// A caller of Flush waits in the writer's place, and is woken like the writer: by a retry, and by Close.
-func TestFlushWaitsForBlocks(t *testing.T) {
-	for _, retries := range []int{0, 1, 2} {
-		for _, spaceComes := range []bool{false, true} {
-			synctest.Test(t, func(t *testing.T) { flushWithoutBlocks(t, retries, spaceComes) })
-		}
-	}
-}
-
-func flushWithoutBlocks(t *testing.T, retries int, spaceComes bool) {
-	fs, a, again := fullCopying(t)
-	useHalf(t, fs, a)
-	synctest.Wait()
-	flushed := make(chan error, 1)
-	go func() { flushed <- a.append(op{drop: 2, flush: true}) }()
-	synctest.Wait()
-	for range retries {
-		(*again.Load())()
-		synctest.Wait()
-	}
-	require.Empty(t, flushed)
-	if !spaceComes {
-		require.ErrorIs(t, a.log.Close(), ErrFailed)
-		return
-	}
-	fs.SetCapacity(100 * testSegment)
-	(*again.Load())()
-	require.NoError(t, a.wait())
-	require.NoError(t, a.log.Close())
 }

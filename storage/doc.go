@@ -48,8 +48,7 @@
 //
 // Append encodes the payload into the current chunk of memory, assigns a sequence number and a position, and adds the record to the open
 // batch. The writer completes the checksums and writes the batch. The syncer fsyncs it if any record requires that. The committer passes
-// it to Options.Commit, where the owner calls Keep for each record that must stay readable. These stages run as a pipeline; see Log. In an
-// idle log, Flush runs them all on the calling goroutine.
+// it to Options.Commit, where the owner calls Keep for each record that must stay readable. These stages run as a pipeline; see Log.
 //
 // Records are committed in log order, so a record without sync waits for the fsyncs of the records before it. AppendEarly avoids that: its
 // records are committed while their fsync is still under way.

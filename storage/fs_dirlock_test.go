@@ -47,14 +47,6 @@ func (o *lockHolder) write() error {
 	return <-o.results
 }
 
-func (o *lockHolder) flush() error {
-	if err := o.AppendBuffered(1, true, raw("record")); err != nil {
-		return err
-	}
-	o.Flush()
-	return <-o.results
-}
-
 var lockMishaps = map[string]func(string) error{
 	"deleted": os.Remove,
 	"renamed": func(name string) error { return os.Rename(name, name+".old") },
@@ -149,10 +141,8 @@ func TestSocketShowsAnOwner(t *testing.T) {
 }
 
 func TestDeletedDirectoryConfirmsNothing(t *testing.T) {
-	for _, write := range []func(*lockHolder) error{(*lockHolder).write, (*lockHolder).flush} {
-		o := newLockHolder(t)
-		require.NoError(t, os.Remove(filepath.Join(o.dir.name(), formatName)))
-		require.NoError(t, os.Remove(o.lock))
-		require.ErrorIs(t, write(o), errDirDeleted)
-	}
+	o := newLockHolder(t)
+	require.NoError(t, os.Remove(filepath.Join(o.dir.name(), formatName)))
+	require.NoError(t, os.Remove(o.lock))
+	require.ErrorIs(t, o.write(), errDirDeleted)
 }

@@ -41,9 +41,9 @@ type Options struct {
 	Yield func()
 	// Gather is called in place of Yield before the writer takes a batch. It may yield several times. It has no effect without Yield.
 	Gather func()
-	// Commit is called with each batch, in log order, on a single goroutine of the log or inside Flush. Calls never overlap. The batch has
-	// been written, and fsynced if any of its records was appended with sync, other than by AppendEarly. The slice and each Data are valid
-	// only during the call. After Poke the batch may be empty.
+	// Commit is called with each batch, in log order, on a single goroutine of the log. The batch has been written, and fsynced if any of
+	// its records was appended with sync, other than by AppendEarly. The slice and each Data are valid only during the call. After Poke the
+	// batch may be empty.
 	//
 	// A non-nil err matches ErrFailed: the batch could not be made durable, and its outcome is unknown. All later batches get the same
 	// error.

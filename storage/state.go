@@ -121,8 +121,7 @@ func (s *logState) fail(cause error) error {
 func (s *logState) markShrunk()     { s.shrunk.Store(true) }
 func (s *logState) wasShrunk() bool { return s.shrunk.Load() }
 
-// wakeWriterLocked also wakes a caller of Flush that waits for disk space in the writer's place.
-func (s *logState) wakeWriterLocked() { s.work.Broadcast() }
+func (s *logState) wakeWriterLocked() { s.work.Signal() }
 
 // awaitWorkLocked blocks the writer until wakeWriterLocked is called. It releases the lock while it waits.
 func (s *logState) awaitWorkLocked() { s.work.Wait() }

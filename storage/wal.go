@@ -27,7 +27,6 @@ import (
 //	writer          goroutine: writes batches
 //	reclaimer       decides when to compact and when to ask for a checkpoint
 //	committer       goroutine: passes batches to Options.Commit
-//	flusher         does the work of writer, syncer and committer for a caller of Flush
 //	spaceGauge      measures Space
 //	pacer           pauses between the steps of background work
 //	zeroFiller      writes zeros to new spare segments
@@ -87,7 +86,6 @@ type Log struct {
 	committer      committer
 	writer         writer
 	syncer         syncer
-	flusher        flusher
 }
 
 // newLog connects the parts of a log, and does no I/O. opts has its defaults filled in.
@@ -128,9 +126,6 @@ func newLog(dir string, opts Options) *Log {
 	l.committer = committer{
 		commit: opts.Commit, fsynced: opts.Fsynced, state: &l.state, segments: &l.segments, refs: &l.refs, appender: &l.appender,
 		syncer: &l.syncer, reclaimer: &l.reclaimer, in: toCommit,
-	}
-	l.flusher = flusher{
-		clock: newSystemClock(), state: &l.state, appender: &l.appender, writer: &l.writer, syncer: &l.syncer, committer: &l.committer,
 	}
 	l.gauge = spaceGauge{
 		dir: &l.dir, state: &l.state, disk: &l.disk, spares: &l.spares, appender: &l.appender, writer: &l.writer,
@@ -235,19 +230,6 @@ func (l *Log) Append(stream uint64, sync bool, p Payload) error {
 	_, err := l.appender.append(kindData, stream, syncFirstIf(sync), sync && !frees(p), p)
 	return err
 }
-
-// AppendBuffered is Append, except that the record may stay in memory until Flush is called.
-func (l *Log) AppendBuffered(stream uint64, sync bool, p Payload) error {
-	return l.appender.appendBuffered(stream, syncFirstIf(sync), sync && !frees(p), p)
-}
-
-// Flush has the records of AppendBuffered written. It is for a caller that would wait for their commit anyway. If they are few and the log
-// is idle, the calling goroutine writes and fsyncs them, and calls Options.Commit, which saves waking three others. Otherwise Flush returns
-// at once. The caller must not hold a lock that Commit takes.
-//
-// After such a commit the log waits 20 ms for another record before it appends the empty one that "Recovery" in the package comment
-// describes.
-func (l *Log) Flush() { l.flusher.flush() }
 
 // AppendMany appends n records, faster than n calls of Append. It calls p.AppendTo once per record, and each is committed with p as its
 // Owner. It blocks like Append, and records of other goroutines may be interleaved when it does.

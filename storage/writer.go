@@ -31,7 +31,7 @@ type writer struct {
 	background    *background
 	out           chan<- *batch // received by the committer; closed when run ends
 
-	// Owned by the writer's goroutine, or by the flusher.
+	// Owned by the writer's goroutine.
 	segment   *segment // the segment being written
 	end       int64    // the offset in segment at which the last write ended
 	zeroed    int64    // the offset in segment up to which extend has written zeros
@@ -61,7 +61,19 @@ func (w *writer) run() {
 			}
 			return
 		}
-		w.process(b, err)
+		for _, u := range b.unsealed {
+			u.sealer.Seal(u.data)
+		}
+		if err == nil {
+			err = w.state.fail(w.dir.verifyLock())
+		}
+		if err == nil && len(b.pieces) > 0 {
+			err = w.state.fail(w.write(b))
+		}
+		b.err = err
+		if f := w.syncer.follower.Load(); f != nil && err == nil && len(b.pieces) > 0 {
+			f.noteBatch(b)
+		}
 		busy := b.sync && len(b.owners) >= minYieldRecords || w.requested > w.syncer.lastFsynced()
 		w.handOver(b)
 		gather = nil
@@ -69,23 +81,6 @@ func (w *writer) run() {
 			w.yield() // Otherwise the syncer would wait for this CPU until the next write has finished.
 			gather = w.gather
 		}
-	}
-}
-
-// process completes and writes a batch, and sets its error. err is the failure of the log, if any.
-func (w *writer) process(b *batch, err error) {
-	for _, u := range b.unsealed {
-		u.sealer.Seal(u.data)
-	}
-	if err == nil {
-		err = w.state.fail(w.dir.verifyLock())
-	}
-	if err == nil && len(b.pieces) > 0 {
-		err = w.state.fail(w.write(b))
-	}
-	b.err = err
-	if f := w.syncer.follower.Load(); f != nil && err == nil && len(b.pieces) > 0 {
-		f.noteBatch(b)
 	}
 }
 

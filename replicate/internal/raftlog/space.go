@@ -19,9 +19,9 @@ func (*record) Frees() bool { return true }
 const checkpointWait = time.Second
 
 // append appends a record. Dragonboat cannot cope with an error, so a record waits until the log has a segment for it. The caller holds
-// order, and flushes the log afterwards.
+// order.
 func (s *Store) append(r *record, sync bool) error {
-	err := s.log.AppendBuffered(r.groupID, sync, r)
+	err := s.log.Append(r.groupID, sync, r)
 	if s.opts.MakeRoom == nil || !errors.Is(err, storage.ErrDiskFull) {
 		return err
 	}

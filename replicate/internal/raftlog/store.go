@@ -156,14 +156,15 @@ func (s *Store) write(sync bool, records ...record) error {
 		}
 	}
 	s.order.Unlock()
-	s.log.Flush()
 	return <-last.done
 }
 
 // commit is storage.Options.Commit.
 func (s *Store) commit(batch []storage.Committed, err error) {
 	if err == nil {
-		err = s.applyAll(batch)
+		s.mu.Lock()
+		err = s.applyAllLocked(batch)
+		s.mu.Unlock()
 	}
 	for i := range batch {
 		if r, ok := batch[i].Owner.(*record); ok {
@@ -179,13 +180,6 @@ func (s *Store) commit(batch []storage.Committed, err error) {
 	if err == nil && !s.busy.Load() && s.checkpointPays() {
 		s.save()
 	}
-}
-
-// applyAll releases the lock after a panic too, since the caller of write may go on to close the store.
-func (s *Store) applyAll(batch []storage.Committed) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.applyAllLocked(batch)
 }
 
 // checkpointPays reports whether a checkpoint frees more than its own size, or the log to replay has become long.

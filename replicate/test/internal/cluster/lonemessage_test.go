@@ -54,7 +54,7 @@ func TestLoneMessageIsCheap(t *testing.T) {
 		garbage := (after.TotalAlloc - before.TotalAlloc) / n
 		t.Logf("for each message: %d bytes of garbage, %.2f writes, %.2f fsyncs", garbage, float64(writes.Load())/n, float64(syncs.Load())/n)
 		require.Less(t, garbage, uint64(64<<10))
-		require.Less(t, float64(writes.Load())/n, 3.5)
+		require.Less(t, float64(writes.Load())/n, 6.6, "each node writes the entry, and then the record that proves its fsync")
 		require.Less(t, float64(syncs.Load())/n, 3.2)
 	})
 }
