@@ -148,7 +148,7 @@ func TestRoutingRecipeBroadcast(t *testing.T) {
 		broadcast := func() []int32 {
 			synctest.Wait()
 			recipe(t, func() (err error) {
-				err = b.Publish(ctx, bourse.Message{Exchange: "broadcast", Body: body})
+				err = b.Publish(ctx, bourse.Message{Exchange: "broadcast", Body: body, Transient: true})
 				return err
 			})
 			synctest.Wait()
