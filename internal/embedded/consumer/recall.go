@@ -70,6 +70,22 @@ func (s *Set) DueRecallsLocked(now model.Instant) (recalls []machine.Recall) {
 	return recalls
 }
 
+// UnconfirmedRecallsLocked returns those of some recalls whose effect has not reached their consumer.
+func (s *Set) UnconfirmedRecallsLocked(recalls []machine.Recall) (missed []machine.Recall) {
+	for _, cmd := range recalls {
+		c := s.byID[cmd.Consumer]
+		if c == nil {
+			continue
+		}
+		c.mu.Lock()
+		if c.ended == nil && c.recallFrom == cmd.From {
+			missed = append(missed, cmd)
+		}
+		c.mu.Unlock()
+	}
+	return missed
+}
+
 // takeOverdue removes the deliveries from the buffer that are recalled at now. If there are none, next is the time of the next recall, or
 // model.Never.
 func (c *Consumer) takeOverdue(now model.Instant) (cmd machine.Recall, next model.Instant) {

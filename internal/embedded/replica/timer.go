@@ -2,6 +2,7 @@ package replica
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"time"
 
@@ -132,12 +133,39 @@ func (t *timer) expire(at model.Instant) {
 	if len(recalls) > 0 {
 		tick = func(dst []byte, now model.Instant) []byte { return machine.AppendRecalls(dst, now, recalls) }
 	}
-	if tickDue && !wallChanged || len(recalls) > 0 {
+	switch {
+	case len(recalls) > 0 && t.env.Mode.AnyNode():
+		t.recallInCluster(at, recalls)
+	case len(recalls) > 0 || tickDue && !wallChanged:
 		proposeTick(t.env, t.log, at, tick)
 	}
 	if wallChanged { // this may take long, so it comes after the recalls
 		t.wallClock.adjust(at)
 	}
+}
+
+// recallInCluster proposes recalls, and repeats those whose effect does not arrive. A proxy that changes its host misses effects, and so
+// does a replica that gets a snapshot. Its consumer would then drop all further deliveries, since it takes them for recalled ones.
+func (t *timer) recallInCluster(at model.Instant, recalls []machine.Recall) {
+	again := func() {
+		t.state.Lock()
+		missed := t.consumers.UnconfirmedRecallsLocked(recalls)
+		t.state.Unlock()
+		if len(missed) > 0 {
+			t.recallInCluster(at, missed)
+		}
+	}
+	call, err := t.log.Begin(context.Background(), commandlog.Lazily, func(dst []byte, now model.Instant) []byte {
+		return machine.AppendRecalls(dst, max(now, at), recalls)
+	})
+	go func() { // ends with the answer, which comes at the latest when the log is closed
+		if err == nil {
+			<-call.Answered()
+		}
+		if !t.env.Closing.Load() {
+			t.env.Clock.AfterFunc(proposeAgainAfter, again)
+		}
+	}()
 }
 
 // tickLocked returns the command for the tick that is due at now. In a cluster it also checks the ack deadlines. After an outage the

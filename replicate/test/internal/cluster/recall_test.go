@@ -1,0 +1,43 @@
+package cluster
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+)
+
+// The queue recalls prefetched messages and delivers them again, and the proxy loses both effects with its connection.
+func TestProxyThatMissesARecallGoesOn(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		const deadline, messages = 30 * time.Second, 8
+		r := newMachineRoom(t, 3, 3)
+		r.base.Replicas = 1
+		all, ctx := r.launch(), ctxOf(t)
+		r.ok(all[0].broker.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: deadline}))
+		hosts, proxies := hostsAndProxies(all, r.nodesOf(all[0], "q"))
+		for range messages {
+			_, err := hosts[0].broker.Enqueue(ctx, "q", bourse.Message{})
+			r.ok(err)
+		}
+		sub, err := proxies[0].broker.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: messages})
+		r.ok(err)
+		host, proxy := r.processOf(hosts[0]).IP(), r.processOf(proxies[0]).IP()
+		passes(deadline*2/3 - 100*time.Millisecond)
+		r.network.Cut(host, proxy)
+		passes(200 * time.Millisecond)
+		r.network.Reset(proxy)
+		r.network.Heal()
+		soon, cancel := context.WithTimeout(ctx, deadline/3)
+		defer cancel()
+		for range messages {
+			d, err := sub.Next(soon)
+			r.ok(err)
+			require.Zero(t, d.Failures)
+			r.ok(d.AckSync(soon))
+		}
+	})
+}
