@@ -189,7 +189,11 @@ func (t *timer) tickLocked(now model.Instant) commandlog.Encoder {
 // proposeTick proposes a tick that was due at the instant at. Nothing asks for it a second time, so the proposal is retried if the disk is
 // full. After any other error nothing is due here any more: the log is closed, has failed or is led elsewhere.
 func proposeTick(env *Env, log *commandlog.Log, at model.Instant, tick commandlog.Encoder) {
-	err := log.Post(func(dst []byte, now model.Instant) []byte { return tick(dst, max(now, at)) })
+	how := commandlog.Lazily
+	if env.TracesStarts { // A tick can start a job, as when a client's lease ends. Only a command that a full disk takes leaves a trace.
+		how = commandlog.LazilyEvenIfFull
+	}
+	err := log.PostAs(how, func(dst []byte, now model.Instant) []byte { return tick(dst, max(now, at)) })
 	if errors.Is(err, engine.ErrDiskFull) {
 		env.Clock.AfterFunc(proposeAgainAfter, func() { proposeTick(env, log, at, tick) })
 	}

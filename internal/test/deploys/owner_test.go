@@ -59,12 +59,15 @@ func (w *world) seed(jobs ...job) (ids []string) {
 }
 
 func TestAJobThatEndsItsProcessIsContained(t *testing.T) {
+	idleOwner := share // After a crash, the job starts when the lease of the second process has ended.
+	idleOwner.main = func(in *instance) error { return runSharing(in, false) }
 	cases := []struct {
 		name          string
 		program       program
 		ahead, behind int
 		delay         time.Duration // of the poison
 		release       release
+		moreCrashes   int  // that the test waits for
 		quick         bool // the sound jobs take no time, so that no upload comes between them
 	}{
 		{name: "alone", program: readme},
@@ -74,6 +77,7 @@ func TestAJobThatEndsItsProcessIsContained(t *testing.T) {
 		{name: "behind-quick-jobs", program: readme, ahead: 300, behind: 8, quick: true},
 		{name: "due-later", program: readme, delay: 5 * time.Minute},
 		{name: "shared", program: share, ahead: 8, behind: 8},
+		{name: "shared-with-an-idle-owner", program: idleOwner, moreCrashes: 1},
 		{name: "with-a-disk", program: readme, ahead: 8, behind: 8, release: release{keepsDisk: true}},
 	}
 	for _, c := range cases {
@@ -93,7 +97,7 @@ func TestAJobThatEndsItsProcessIsContained(t *testing.T) {
 						slices.Repeat([]job{sound}, c.behind),
 					)...)
 					w.deploy("old", c.release)
-					w.checkContained(ids[c.ahead], slices.Concat(ids[:c.ahead], ids[c.ahead+1:]), c.delay, uncounted)
+					w.checkContained(ids[c.ahead], slices.Concat(ids[:c.ahead], ids[c.ahead+1:]), c.delay, uncounted, c.moreCrashes)
 				})
 			})
 		}
@@ -101,13 +105,13 @@ func TestAJobThatEndsItsProcessIsContained(t *testing.T) {
 }
 
 // checkContained wants the sound jobs to run, and the poison to count its crashes until it is a dead letter.
-func (w *world) checkContained(poison string, sound []string, delay time.Duration, uncounted int) {
+func (w *world) checkContained(poison string, sound []string, delay time.Duration, uncounted, more int) {
 	const uncountedCrashes = "the crashes do not count as failures of the poison"
 	isCounted := func() bool {
 		runs := w.jobs.runsOf(poison)
 		return len(runs) == 0 || runs[len(runs)-1].failures >= len(runs)-1-uncounted
 	}
-	isDone := func() bool { return w.jobs.haveSucceeded(sound...) && len(w.jobs.runsOf(poison)) > uncounted+1 }
+	isDone := func() bool { return w.jobs.haveSucceeded(sound...) && len(w.jobs.runsOf(poison)) > uncounted+1+more }
 	w.must(delay+30*time.Minute, "the sound jobs run, and the poison runs again", func() bool { return isDone() || !isCounted() })
 	require.True(w.t, isCounted(), uncountedCrashes)
 	if testenv.Size(0, 1) == 0 { // The last crashes are hours apart.

@@ -58,7 +58,10 @@ func runReadme(in *instance) error {
 }
 
 // runShare is two processes that share a directory and both run jobs. The first owns it, and the instance ends with either.
-func runShare(in *instance) error {
+func runShare(in *instance) error { return runSharing(in, true) }
+
+// runSharing is runShare if ownerWorks is set. Otherwise only the second process runs jobs.
+func runSharing(in *instance, ownerWorks bool) error {
 	opts := in.options(in.w.t.TempDir())
 	owner, err := in.share(opts)
 	if err != nil {
@@ -73,8 +76,12 @@ func runShare(in *instance) error {
 	for _, b := range []*bourse.Broker{owner, joined} {
 		go func() { // It ends with SIGTERM at the latest, and is awaited below.
 			err := b.Declare(in.ctx, bourse.JobQueue(queue))
-			if err == nil {
+			switch {
+			case err != nil:
+			case b != owner || ownerWorks:
 				err = in.w.work(in.ctx, b, in, mainHost)
+			default:
+				<-in.ctx.Done()
 			}
 			ended <- errors.Join(err, b.Close())
 		}()
