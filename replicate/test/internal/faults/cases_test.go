@@ -15,7 +15,7 @@ import (
 // Goal: each kind of fault is tried with fresh seeds, in little time. Method: one list has all combinations of faults, scenarios and
 // set-ups. The seed draws a sample of them in which no kind is missing.
 
-var allCases = flag.Bool("all", false, "TestCases runs all combinations, and not a sample")
+var everyNth = flag.Uint64("nth", 0, "TestCases runs every nth of all combinations, and the seed says which; 0: a sample with each fault")
 
 // faultCase is one row of that list.
 type faultCase struct {
@@ -220,7 +220,11 @@ func TestCases(t *testing.T) {
 	if *firstSeed == 0 {
 		t.Skip("needs -seed; .ci/check cluster/faults runs it")
 	}
-	specs := drawCases(*processes, *allCases, *firstSeed)
+	specs := drawCases(*processes, *everyNth > 0, *firstSeed)
+	if *everyNth > 1 {
+		perform(t, filter(specs, func(s spec) bool { return s.Seed%*everyNth == 0 })...)
+		return
+	}
 	var sum *totals
 	t.Cleanup(func() {
 		if sum.runs == len(specs) { // or a run has failed, or -run has chosen some
@@ -247,10 +251,6 @@ func TestEverySampleHasEveryFault(t *testing.T) {
 			require.Empty(t, missingFaults(realWorld, planned), "seed %d", seed)
 		}
 	}
-}
-
-func faultNamed(name string) fault {
-	return faults[slices.IndexFunc(faults, func(f fault) bool { return f.name == name })]
 }
 
 func allKindsBut(names ...string) (kinds []string) {

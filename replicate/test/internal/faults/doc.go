@@ -18,7 +18,7 @@
 //	crash.go, network.go, disk.go, operator.go, resize.go, revive.go, workload.go, sessions.go, users.go, sickness.go,
 //	links.go, outage.go, shortage.go   the faults
 //	scheduler.go, majorities.go   a scheduler that acts on the probes, and the check that it costs no majority
-//	ageing.go    a year of a service and an hour of a cluster, in which nothing may keep growing
+//	ageing.go, ageingcluster.go   a year of a service and hours of a cluster, in which nothing may keep growing
 //	certificate.go  certificates for nodes
 //	failover.go, memory.go, cost.go   measurements, which use the same processes
 package faults

@@ -111,7 +111,7 @@ func replayFlags(t *testing.T, s spec) string {
 	case "TestDurableJobs":
 		return fmt.Sprintf("-run '%s' -durable %d -seed %d", t.Name(), *durableJobs, *firstSeed)
 	case "TestCases":
-		return fmt.Sprintf("-run '%s$' -seed %d -all=%v -processes=%v", t.Name(), *firstSeed, *allCases, *processes)
+		return fmt.Sprintf("-run '%s$' -seed %d -nth %d -processes=%v", t.Name(), *firstSeed, *everyNth, *processes)
 	}
 	return fmt.Sprintf("-run '%s' and the flags of this run", t.Name())
 }

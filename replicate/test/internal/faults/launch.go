@@ -48,6 +48,7 @@ type spec struct {
 	Size     int           // of the scenario
 	Duration time.Duration // likewise
 
+	BodyBytes  int        // of the messages of a measurement; default: 1 KiB
 	Deployment deployment // of the scenario "scheduler"
 	Previous   string     // of the scenario "age a cluster": this test binary, as the previous release builds it
 

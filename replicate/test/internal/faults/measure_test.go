@@ -22,6 +22,7 @@ var (
 	confirmLimit  = flag.Duration("confirm.limit", 0, "bound for a confirm in TestReplacingAllNodes; 0: none")
 	idleFor       = flag.Duration("idle", 0, "how long TestIdle measures each size; 0: skip it")
 	backlogSize   = flag.Int("backlog", 0, "messages that wait in the tests of a backlog; 0: skip them")
+	backlogBody   = flag.Int("body", 1024, "bytes of each of those messages")
 	scaleNodes    = flag.String("scale", "", `sizes of the clusters of TestScaleOut, such as "3,9,15"; empty: skip it`)
 	scaleFor      = flag.Duration("scale.for", 20*time.Second, "duration of its idle time and of its load")
 )
@@ -64,7 +65,7 @@ func measureBacklog(t *testing.T, setUp, scenario string) {
 	if *backlogSize == 0 {
 		t.Skip("needs -backlog, and root")
 	}
-	mustPass(t, spec{SetUp: setUp, Real: true, Scenario: scenario, Size: *backlogSize})
+	mustPass(t, spec{SetUp: setUp, Real: true, Scenario: scenario, Size: *backlogSize, BodyBytes: *backlogBody})
 }
 
 func TestBacklog(t *testing.T)        { measureBacklog(t, "fixed", "backlog") }

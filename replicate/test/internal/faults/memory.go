@@ -6,6 +6,7 @@ package faults
 // times are noted.
 
 import (
+	"cmp"
 	"fmt"
 	"os/exec"
 	"path/filepath"
@@ -29,7 +30,7 @@ func (r *run) beginMeasuring(nodes int) {
 	w.PlainVolumes = true
 	r.setUp.brokers = nodes
 	r.setUp.clients = 0
-	r.plan = app.Plan{Measures: true}
+	r.plan = app.Plan{Measures: true, BodyBytes: cmp.Or(r.BodyBytes, 1024)}
 	r.provide()
 	for _, m := range r.members {
 		m.args.Config.Groups = 0

@@ -162,13 +162,6 @@ func (r *run) drawPlan() {
 	if p.Users {
 		r.traits |= users
 	}
-	if r.Loops && r.traits.canLoop() {
-		p.Loops = r.drawLoops()
-		r.traits |= loops
-	}
-	if r.Loops && r.has(clients) {
-		p.Loops.Client = clientLoop
-	}
 	p.Timed = r.has(sessions)
 	p.Balanced = r.has(balanced)
 	if often() && r.has(clients) {
@@ -177,7 +170,19 @@ func (r *run) drawPlan() {
 	}
 	p.BusyCommands = int(r.Seed % 2) // The load of a run is too light for rounds by default.
 	r.plan = p
+	r.planLoops()
 	r.drawTransient()
+}
+
+// planLoops adds the plain Subscribe loops if the spec allows them.
+func (r *run) planLoops() {
+	if r.Loops && r.traits.canLoop() {
+		r.plan.Loops = r.drawLoops()
+		r.traits |= loops
+	}
+	if r.Loops && r.has(clients) {
+		r.plan.Loops.Client = clientLoop
+	}
 }
 
 // drawOffsite gives a bucket to four of seven single processes in a bubble, and Wait to half of those. A bucket would make up for a planted

@@ -119,6 +119,10 @@ var faults = []fault{
 	{name: "grow and shrink", needs: joined, run: (*run).growAndShrink},
 }
 
+func faultNamed(name string) fault {
+	return faults[slices.IndexFunc(faults, func(f fault) bool { return f.name == name })]
+}
+
 // trouble is what happens on top of a fault, at its most delicate moment.
 type trouble string
 

@@ -14,11 +14,11 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// The orders of measurements. Their messages have 1 KiB and no history, and their queues are named by numbers.
+// The orders of measurements. Their messages have Plan.BodyBytes and no history, and their queues are named by numbers.
 const (
 	DeclareNumbered Verb = "declare numbered" // the queues below Count
 	Consume         Verb = "consume"          // Queue from now on
-	PublishAtRate   Verb = "publish at rate"  // Count batches of Bytes KiB to Queue, one each Duration
+	PublishAtRate   Verb = "publish at rate"  // Count batches of Bytes messages to Queue, one each Duration
 
 	Store    Verb = "store"     // Count messages in queue 0
 	Cycle    Verb = "cycle"     // publish and consume Count messages a second in queue 0 from now on; 0 stops; full speed if negative
@@ -29,10 +29,8 @@ const (
 	Backup   Verb = "backup"
 )
 
-const (
-	measuredBytes = 1024
-	inFlight      = 1000 // unconfirmed publishes, and prefetch
-)
+// inFlight is the number of unconfirmed publishes, and the prefetch.
+const inFlight = 1000
 
 // measuredLoad is the state of the order Cycle.
 type measuredLoad struct {
@@ -41,8 +39,8 @@ type measuredLoad struct {
 	slowest atomic.Int64
 }
 
-func measuredMessage(queue string) bourse.Message {
-	m := bourse.Message{RoutingKey: queue, Mandatory: true, Body: make([]byte, measuredBytes)}
+func (a *app) measuredMessage(queue string) bourse.Message {
+	m := bourse.Message{RoutingKey: queue, Mandatory: true, Body: make([]byte, a.Plan.BodyBytes)}
 	_, _ = rand.Read(m.Body) // it never fails
 	return m
 }
@@ -110,7 +108,7 @@ func (a *app) publishAtRate(ctx context.Context, order Order) error {
 	for range order.Count {
 		sleep(ctx, time.Until(next))
 		for i := range batch {
-			batch[i] = measuredMessage(order.Queue)
+			batch[i] = a.measuredMessage(order.Queue)
 		}
 		if err := a.broker.PublishBatch(ctx, batch); err != nil {
 			return err
@@ -121,7 +119,7 @@ func (a *app) publishAtRate(ctx context.Context, order Order) error {
 }
 
 func (a *app) store(ctx context.Context, count int) error {
-	m := measuredMessage("0")
+	m := a.measuredMessage("0")
 	var confirms []*bourse.Confirm
 	for count > 0 || len(confirms) > 0 {
 		if count > 0 && len(confirms) < inFlight {

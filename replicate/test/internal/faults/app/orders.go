@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/levels"
 	"github.com/boursemq/bourse/replicate/internal/seam"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 )
@@ -23,6 +24,7 @@ type Order struct {
 	Trap     Trap          `json:",omitzero"`
 	Queue    string        `json:",omitzero"`
 	Step     string        `json:",omitzero"`
+	File     string        `json:",omitzero"`
 	Node     uint64        `json:",omitzero"`
 	Count    int           `json:",omitzero"`
 	Bytes    int           `json:",omitzero"`
@@ -57,7 +59,7 @@ const (
 	Revive        Verb = "revive"         // all stopped queues that have a survivor; Reply.Count is their number
 	CancelRemoval Verb = "cancel removal" // of Node
 	CountLeft     Verb = "count left"     // Reply.Count is the number of messages in Queue
-	CountOwn      Verb = "count own"      // Reply.Resources
+	CountOwn      Verb = "count own"      // Reply.Resources; File gets a heap profile
 	ReadKept      Verb = "read kept"      // report the messages of the queues that nobody consumes
 	CheckFlows    Verb = "check flows"    // Reply.Count is the number of their steps
 
@@ -99,7 +101,7 @@ type Reply struct {
 	Count    int     `json:",omitzero"`
 	Status   *Status `json:",omitzero"`
 
-	Resources Resources `json:",omitzero"`
+	Resources levels.Resources `json:",omitzero"`
 }
 
 // Status is what a process knows about itself.
@@ -212,7 +214,7 @@ func (a *app) obey(ctx context.Context, order Order, reply *Reply) (err error) {
 			err = nil
 		}
 	case CountOwn:
-		reply.Resources, err = countResources()
+		reply.Resources, err = countResources(order.File)
 	case ReadKept:
 		err = errors.Join(a.readKept(ctx), a.readScheduleRuns(ctx))
 	case CheckFlows:

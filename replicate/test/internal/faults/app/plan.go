@@ -38,7 +38,8 @@ type Plan struct {
 	DelayTTL time.Duration // of the queue DelayQueue; 0 if there is none
 	Stubborn bool          // the handler of the long job goes on for a while after its context has ended
 
-	NoAMQPBacklog bool // AMQP clients publish only to the queue that they consume
+	NoAMQPBacklog bool          // AMQP clients publish only to the queue that they consume
+	ArchiveTTL    time.Duration // of the queue Archive; 0 if it keeps all
 
 	Durable DurableJobs
 	Loops   Loops
@@ -52,8 +53,9 @@ type Plan struct {
 	Balanced  bool          // clients reach the servers through a balancer
 	TokenLife time.Duration // of the tokens of clients; 0 if they do not expire
 
-	Measures bool // nothing runs but the orders of measure.go
-	Service  bool // nothing runs but the workload of service.go
+	Measures  bool // nothing runs but the orders of measure.go
+	BodyBytes int  // of their messages
+	Service   bool // nothing runs but the workload of service.go
 }
 
 // Queue is a queue with drawn settings, and how it is used.
@@ -141,7 +143,7 @@ func (p *Plan) declarations() []bourse.Declaration {
 		all = append(all, p.userQueues()...)
 	}
 	if p.Transient {
-		all = append(all, transientDeclarations()...)
+		all = append(all, p.transientDeclarations()...)
 	}
 	if p.Timed {
 		all = append(all, lasting(TimedQueue, ""))

@@ -1,21 +1,22 @@
 package app
 
 import (
+	"bytes"
+	"errors"
 	"os"
-	"runtime"
+	"runtime/pprof"
+
+	"github.com/boursemq/bourse/internal/test/levels"
 )
 
-// Resources is what a process holds. In a bubble that includes the harness.
-type Resources struct {
-	HeapBytes, Goroutines, Files int
-}
-
-// countResources collects the garbage first.
-func countResources() (Resources, error) {
-	runtime.GC()
-	runtime.GC() // pools are emptied by the second collection
-	var memory runtime.MemStats
-	runtime.ReadMemStats(&memory)
-	files, err := os.ReadDir("/proc/self/fd")
-	return Resources{HeapBytes: int(memory.HeapAlloc), Goroutines: runtime.NumGoroutine(), Files: len(files)}, err
+// countResources returns what this process holds, which in a bubble includes the harness. If profile is not empty, it is the file for a
+// heap profile.
+func countResources(profile string) (levels.Resources, error) {
+	held, err := levels.Own()
+	if err != nil || profile == "" {
+		return held, err
+	}
+	var b bytes.Buffer
+	err = pprof.WriteHeapProfile(&b)
+	return held, errors.Join(err, os.WriteFile(profile, b.Bytes(), 0o600))
 }

@@ -38,13 +38,15 @@ const (
 // TransientStreams are the names in the Served events of this workload.
 var TransientStreams = []string{Broadcast, Archive, Notices, requests}
 
-func transientDeclarations() []bourse.Declaration {
+func (p *Plan) transientDeclarations() []bourse.Declaration {
+	archive := lasting(Archive, "")
+	archive.TTL = p.ArchiveTTL
 	dying := func(name string, target bourse.DeadLetter) bourse.Queue {
 		return bourse.Queue{Name: name, TTL: 10 * time.Millisecond, DeadLetter: target}
 	}
 	return []bourse.Declaration{
 		bourse.Exchange{Name: Broadcast, Kind: bourse.Fanout}, bourse.Exchange{Name: Notices, Kind: bourse.Fanout},
-		lasting(Archive, ""), bourse.Binding{Exchange: Notices, Queue: Archive}, lasting(requests, ""),
+		archive, bourse.Binding{Exchange: Notices, Queue: Archive}, lasting(requests, ""),
 		dying(toNotices, bourse.DeadLetter{Exchange: Notices}), dying(toArchive, bourse.DeadLetter{RoutingKey: Archive}),
 	}
 }
