@@ -27,26 +27,31 @@ func (s *service) finish(last *process) {
 	}
 	s.status(last)
 
-	confirmed, started, succeeded := s.count("confirmed"), s.count("started"), s.count("succeeded")
+	confirmed, started, succeeded := s.count("confirmed"), s.count("started", s.lost...), s.count("succeeded")
 	s.t.Logf("%d instances have confirmed %d jobs", len(s.instances), len(confirmed))
 	maps.DeleteFunc(confirmed, func(id string, _ int) bool { return succeeded[id] > 0 })
 	maps.DeleteFunc(started, func(_ string, n int) bool { return n == 1 })
 	require.Empty(s.t, confirmed, "these jobs are lost")
 	require.Empty(s.t, started, "these jobs have run more than once")
-	require.Empty(s.t, s.count("retried"), "these jobs have a failure")
+	require.Empty(s.t, s.count("retried", s.heirs...), "these jobs have a failure")
 }
 
-// Platforms differ in whether they stop the old instance when the new one has started, or when it works.
+// deploy starts the next instance, and stops the old one. Platforms differ in whether they do that when the new one has started, or when it
+// works, so the number n chooses.
+func (s *service) deploy(old *process, n int) *process {
+	next := s.launch(busy)
+	s.await(next, 1, []string{"job succeeded", "waiting for the owner"}[n%2])
+	old.stop(s.t, syscall.SIGTERM)
+	require.Zero(s.t, s.status(old), "deploy %d:\n%s", n+1, jobEvent.ReplaceAllString(old.output(), ""))
+	return next
+}
+
 func (m *machine) deployService(t *testing.T) {
 	s := m.newService(t)
 	old := s.launch(busy)
 	for n := range *deploys {
 		s.awaitLoad(old)
-		next := s.launch(busy)
-		s.await(next, 1, []string{"job succeeded", "waiting for the owner"}[n%2])
-		old.stop(t, syscall.SIGTERM)
-		require.Zero(t, s.status(old), "deploy %d:\n%s", n+1, jobEvent.ReplaceAllString(old.output(), ""))
-		old = next
+		old = s.deploy(old, n)
 	}
 	s.awaitLoad(old)
 	s.finish(old)

@@ -3,6 +3,7 @@ package main
 // This file has a service like the README's, which this test binary runs under the name "service". Its output says what happens to jobs.
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -30,6 +32,8 @@ const (
 
 	servicePublishers = 8
 )
+
+var window = flag.Duration("window", 0, "for a service: how long its queue keeps finished jobs, and its bucket the past; 0: the defaults")
 
 // mode is what a service does once its broker is open.
 type mode string
@@ -56,14 +60,25 @@ func runService(does mode, url, dir string) error {
 	if err != nil {
 		return err
 	}
-	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir, Logger: slog.Default(), Offsite: bourse.Offsite{Bucket: bucket, Wait: true}})
+	offsite := bourse.Offsite{Bucket: bucket, Wait: true, Keep: *window}
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir, Logger: slog.Default(), Offsite: offsite})
 	if err != nil {
 		return err
 	}
 	defer b.Close()
-	if err := b.Declare(ctx, bourse.JobQueue("mail")); err != nil {
+	mail := bourse.JobQueue("mail")
+	mail.History.Window = cmp.Or(*window, mail.History.Window)
+	if err := b.Declare(ctx, mail); err != nil {
 		return err
 	}
+	asked := make(chan os.Signal, 1)
+	signal.Notify(asked, syscall.SIGUSR1)
+	go func() { // ends with the process
+		<-asked
+		if err := printHoldings(ctx, bucket, dir); err != nil {
+			log.Fatal(err)
+		}
+	}()
 	switch does {
 	case busy:
 		for range servicePublishers {
@@ -119,7 +134,11 @@ type service struct {
 	*machine
 	t         *testing.T
 	url       string
+	options   []string
 	instances []*process
+
+	// The lost instances were killed or paused, so their jobs may run again. Their heirs came next, and get those jobs with a failure.
+	lost, heirs []*process
 }
 
 func (m *machine) newService(t *testing.T) *service {
@@ -128,7 +147,7 @@ func (m *machine) newService(t *testing.T) *service {
 
 // launch starts an instance on an empty directory.
 func (s *service) launch(does mode) *process {
-	p := s.start(s.t, filepath.Join(s.bin, "service"), string(does), s.url, s.t.TempDir())
+	p := s.start(s.t, filepath.Join(s.bin, "service"), slices.Concat(s.options, []string{string(does), s.url, s.t.TempDir()})...)
 	s.instances = append(s.instances, p)
 	return p
 }
@@ -161,10 +180,13 @@ func (s *service) status(p *process) int {
 
 var jobEvent = regexp.MustCompile(`(?m)^job (\w+) (\S+)\n`)
 
-// count returns for each job how often the instances have printed an event.
-func (s *service) count(event string) map[string]int {
+// count returns for each job how often the instances have printed an event, apart from some.
+func (s *service) count(event string, except ...*process) map[string]int {
 	counts := map[string]int{}
 	for _, p := range s.instances {
+		if slices.Contains(except, p) {
+			continue
+		}
 		for _, match := range jobEvent.FindAllStringSubmatch(p.output(), -1) {
 			if match[1] == event {
 				counts[match[2]]++
