@@ -32,9 +32,9 @@ func (w *heapWatch) Write(p []byte) (int, error) {
 // One node, so that the heap is that of a node. Backup and Restore run at the same time, through a pipe.
 func TestBackupMemory(t *testing.T) {
 	if !*long {
-		t.Skip("it writes 10 GB; run it with -long")
+		t.Skip("it writes gigabytes; run it with -long")
 	}
-	const messages, size, batch, limit = 5_000_000, 1000, 1000, 400 << 20
+	const messages, batch, limit = 5_000_000, 1000, 400 << 20
 	cfg, ctx := newCluster(t).cfgs[0], t.Context()
 	cfg.Members = map[uint64]string{cfg.NodeID: cfg.Members[cfg.NodeID]}
 	c := newCallers(t)
@@ -46,7 +46,7 @@ func TestBackupMemory(t *testing.T) {
 	c.ok(b.Declare(ctx, bourse.Queue{Name: "q"}))
 	ms := make([]bourse.Message, batch)
 	for i := range ms {
-		ms[i] = bourse.Message{RoutingKey: "q", Body: make([]byte, size)}
+		ms[i] = bourse.Message{RoutingKey: "q", Body: make([]byte, *backlogBody)}
 		_, _ = rand.Read(ms[i].Body) // it never fails
 	}
 	for range messages / batch {

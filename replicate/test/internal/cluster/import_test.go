@@ -377,7 +377,7 @@ func testImportRefusals(t *testing.T) {
 	says(replicate.Restore(l.ctx, cfg, bytes.NewReader(backup[512:])), bourse.ErrForeignDir, "another source")
 }
 
-// TestImportMemory measures the peak resident size of a child process. BOURSE_IMPORT_SIZE="MESSAGES BYTES" changes the backlog.
+// TestImportMemory measures the peak resident size of a child process.
 func TestImportMemory(t *testing.T) {
 	const childEnv = "BOURSE_IMPORT_CHILD"
 	if !*long || runtime.GOOS != "linux" {
@@ -399,8 +399,7 @@ func TestImportMemory(t *testing.T) {
 		fmt.Println(strings.Fields(peak)[0])
 		return
 	}
-	messages, size, queues, dir := 5_000_000, 1000, 40, filepath.Join(t.TempDir(), "single")
-	_, _ = fmt.Sscan(os.Getenv("BOURSE_IMPORT_SIZE"), &messages, &size)
+	messages, size, queues, dir := 5_000_000, *backlogBody, 40, filepath.Join(t.TempDir(), "single")
 	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
 	l.ok(err)
 	batch := make([]bourse.Message, 1000)

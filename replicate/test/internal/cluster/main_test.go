@@ -20,6 +20,8 @@ const (
 
 var long = flag.Bool("long", false, "run all tests in their full size, with the data of the nodes on disk")
 
+var backlogBody = flag.Int("body", 1000, "bytes of each of the five million messages of TestBackupMemory and TestImportMemory")
+
 // sized returns the size of a test.
 func sized(usual, full int) int {
 	if *long {
