@@ -59,20 +59,21 @@ type Consumer struct {
 	acksDue   atomic.Int64          // an instant, see ackCanWait; 0 in a single process, at a proxy, and while the queue waits for acks
 	spacedTo  atomic.Int64          // the instant at which the last message that was released with a Spacing is due again
 
-	mu         invariant.Mutex    // guards the fields of this block
-	buffer     []backend.Delivery // buffer[first:] has the deliveries that Take has not returned yet, by ascending tag
-	first      int
-	ackedTo    uint64                        // the highest tag that AckUpTo has settled
-	withdrawn  map[uint64]backend.Withdrawal // the tags that were withdrawn after they had left the buffer; may be nil
-	abandoned  backend.Abandoned[uint64]     // limits withdrawn
-	recallFrom uint64                        // deliveries from this tag on are being recalled, and are not buffered; 0: none are
-	attached   bool                          // Attach has succeeded, so the listener is told when the consumer ends
-	ended      error                         // why deliveries have ended; after Close it is ErrClosed
-	firstErr   error                         // the first value of ended
-	done       chan struct{}                 // closed when ended is set
-	stopped    chan struct{}                 // closed when the queue delivers nothing more; nil if Stop was not called
-	readAhead  readAhead                     // used only at a proxy
-	suspect    suspectStart
+	mu          invariant.Mutex    // guards the fields of this block
+	buffer      []backend.Delivery // buffer[first:] has the deliveries that Take has not returned yet, by ascending tag
+	first       int
+	ackedTo     uint64                        // the highest tag that AckUpTo has settled
+	withdrawn   map[uint64]backend.Withdrawal // the tags that were withdrawn after they had left the buffer; may be nil
+	abandoned   backend.Abandoned[uint64]     // limits withdrawn
+	recallFrom  uint64                        // deliveries from this tag on are being recalled, and are not buffered; 0: none are
+	recallIsDue bool                          // that recall has yet to be proposed
+	attached    bool                          // Attach has succeeded, so the listener is told when the consumer ends
+	ended       error                         // why deliveries have ended; after Close it is ErrClosed
+	firstErr    error                         // the first value of ended
+	done        chan struct{}                 // closed when ended is set
+	stopped     chan struct{}                 // closed when the queue delivers nothing more; nil if Stop was not called
+	readAhead   readAhead                     // used only at a proxy
+	suspect     suspectStart
 
 	_     [64]byte // keeps the fields that Take writes and those that the log's goroutine writes on different cache lines
 	inSet replicaSide

@@ -71,6 +71,9 @@ func (s *Set) stageLocked(c *Consumer, e *machine.Effect, ahead, now model.Insta
 	}
 	d := &side.staged[len(side.staged)-1]
 	d.Recall = recallAt(d.Deadline, e.At-now)
+	if len(side.staged) == 1 && c.id.OfNode() { // The later deliveries of a batch are no older.
+		s.recallIfOutdatedLocked(c, d)
+	}
 	if d.Recall < side.recallCheck {
 		s.setRecallCheckLocked(c, d.Recall)
 	}

@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"math"
+	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/btree"
@@ -70,6 +71,33 @@ func (s *Set) DueRecallsLocked(now model.Instant) (recalls []machine.Recall) {
 	return recalls
 }
 
+// recallIfOutdatedLocked begins a recall if the staged delivery d comes with less than a third of its deadline left. That happens when the
+// command that has caused it has waited through an outage, since a command has the time at which it was proposed. The recall begins at
+// once, because the program must not take d before the timer has run.
+func (s *Set) recallIfOutdatedLocked(c *Consumer, d *backend.Delivery) {
+	now := s.env.Now()
+	left := d.Deadline - now
+	isOutdated := func(deadline time.Duration) bool {
+		whole := model.Instant(deadline)
+		return left < whole/3 && whole-left > machine.OutageGap // A slow commit alone must not recall each delivery.
+	}
+	// The queue may get an update of its deadline before or after this broker, so the old one counts too.
+	if !isOutdated(c.queue.AckDeadline) || !isOutdated(c.AckDeadline()) {
+		return
+	}
+	c.mu.Lock()
+	begins := c.recallFrom == 0
+	if begins {
+		c.recallFrom = d.Tag
+		c.dropRecallableLocked()
+		c.recallIsDue = true
+	}
+	c.mu.Unlock()
+	if begins {
+		s.setRecallCheckLocked(c, now)
+	}
+}
+
 // UnconfirmedRecallsLocked returns those of some recalls whose effect has not reached their consumer.
 func (s *Set) UnconfirmedRecallsLocked(recalls []machine.Recall) (missed []machine.Recall) {
 	for _, cmd := range recalls {
@@ -91,22 +119,37 @@ func (s *Set) UnconfirmedRecallsLocked(recalls []machine.Recall) (missed []machi
 func (c *Consumer) takeOverdue(now model.Instant) (cmd machine.Recall, next model.Instant) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// Deliveries that putBack has returned stay in the buffer. They precede all that were never taken, and the tags in between may belong
-	// to messages that the consumer is processing.
-	first := c.first
-	for first < len(c.buffer) && c.buffer[first].Recall == model.Never {
-		first++
-	}
 	next = model.Never
-	for i := first; i < len(c.buffer); i++ {
+	if c.recallIsDue && c.recallFrom != 0 { // A resync may have found that nothing is left to recall.
+		next = now
+	}
+	c.recallIsDue = false
+	for i := c.firstRecallableLocked(); i < len(c.buffer); i++ {
 		next = min(next, c.buffer[i].Recall)
 	}
 	if next > now {
 		return cmd, next
 	}
-	c.recallFrom = c.buffer[first].Tag
-	c.buffer = c.buffer[:first]
+	c.dropRecallableLocked()
 	return machine.Recall{Queue: c.queue.ID, Consumer: c.id, From: c.recallFrom, FullPrefetch: c.prefetch.Load()}, next
+}
+
+// firstRecallableLocked returns the index in the buffer from which on a recall drops it. Deliveries that putBack has returned stay. They
+// precede all that were never taken, and the tags in between may belong to messages that the consumer is processing.
+func (c *Consumer) firstRecallableLocked() int {
+	first := c.first
+	for first < len(c.buffer) && c.buffer[first].Recall == model.Never {
+		first++
+	}
+	return first
+}
+
+// dropRecallableLocked lets the recall begin with the deliveries in the buffer, if there are any.
+func (c *Consumer) dropRecallableLocked() {
+	if first := c.firstRecallableLocked(); first < len(c.buffer) {
+		c.recallFrom = c.buffer[first].Tag
+		c.buffer = c.buffer[:first]
+	}
 }
 
 // recalled records that the queue has requeued the deliveries from a tag on. throttled says that it has also reduced the prefetch.

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
@@ -40,4 +41,29 @@ func TestProxyThatMissesARecallGoesOn(t *testing.T) {
 			r.ok(d.AckSync(soon))
 		}
 	})
+}
+
+// An ack has waited through an outage. It frees the prefetch, and the queue delivers at the time of the ack, which is long past.
+func TestDeliveryAfterAnOutageHasTimeLeft(t *testing.T) {
+	for _, proxy := range []bool{false, true} {
+		t.Run(fmt.Sprint("proxy ", proxy), func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				o := beginOutage(t, proxy)
+				o.ok(o.sub.Close())
+				var err error
+				o.sub, err = o.all[0].broker.Subscribe(o.ctx, "q", bourse.SubscribeOptions{Prefetch: 1})
+				o.ok(err)
+				held := o.next()
+				o.stopPeers()
+				o.ok(held.Ack())
+				passes(outageDeadline * 2 / 3)
+				o.startPeers()
+				d := o.next()
+				require.Equal(t, []any{"2", 0}, []any{d.ID, d.Failures})
+				require.Greater(t, time.Until(d.Deadline()), outageDeadline/3)
+				o.ok(d.AckSync(o.ctx))
+				o.requireRest(3)
+			})
+		})
+	}
 }
