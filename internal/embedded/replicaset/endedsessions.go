@@ -17,8 +17,22 @@ func (m *clusterNode) noteStart() {
 // maxHeldLeases is for how many leases lost sessions may wait for others. Nodes that crash in turn would otherwise hold them for ever.
 const maxHeldLeases = 2
 
-// heldSessions says for each replica since when its lost sessions have been waiting, on the scale of leaseNow.
-type heldSessions map[*replica.Replica]model.Instant
+// heldSessions says since when the ended sessions of a replica have been waiting, on the scale of leaseNow.
+type heldSessions map[endedIn]model.Instant
+
+// endedIn stands for the sessions of a replica that have left in order, or for those that were lost.
+type endedIn struct {
+	replica *replica.Replica
+	left    bool
+}
+
+// since returns now if those sessions have not been waiting.
+func (h heldSessions) since(sessions endedIn, now model.Instant) model.Instant {
+	if since, ok := h[sessions]; ok {
+		return since
+	}
+	return now
+}
 
 // removeEndedSessions removes the consumers of ended sessions from the replicas that are led here. It is called at every tick, because a
 // command of a dead node may arrive late and attach a consumer. before is the result of the previous call.
@@ -26,6 +40,9 @@ type heldSessions map[*replica.Replica]model.Instant
 // The messages of a lost session must not go to the consumers of another dead node, where they would count a second failure. So lost
 // sessions stay until each other session in the replica has ended too, or has been renewed since the last loss, the last outage and the
 // start of this node. The nodes renew as soon as they see a loss, so that takes a round trip if they all live, and otherwise a lease.
+//
+// A session that has left in order still has consumers only if their group had no quorum then. Its node may have kept acks for them, so
+// they stay for half a lease. That is less than the grace that their deadlines get after an outage.
 func (m *clusterNode) removeEndedSessions(before heldSessions) heldSessions {
 	held, now := heldSessions{}, m.leaseNow()
 	for _, r := range m.set.All() {
@@ -33,13 +50,14 @@ func (m *clusterNode) removeEndedSessions(before heldSessions) heldSessions {
 			continue
 		}
 		found := m.classifySessions(r)
+		left, lost := endedIn{replica: r, left: true}, endedIn{replica: r}
 		for _, session := range found.left {
-			_ = r.Log.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendDropSession(dst, at, session, false) })
+			held[left] = before.since(left, now)
+			if now-held[left] >= model.Instant(m.node.Lease())/2 {
+				_ = r.Log.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendDropSession(dst, at, session, false) })
+			}
 		}
-		since, waited := before[r]
-		if !waited {
-			since = now
-		}
+		since := before.since(lost, now)
 		switch {
 		case len(found.lost) == 0:
 		case !found.together:
@@ -47,7 +65,7 @@ func (m *clusterNode) removeEndedSessions(before heldSessions) heldSessions {
 				dropLost(r, session)
 			}
 		case found.inDoubt && now-since < maxHeldLeases*model.Instant(m.node.Lease()):
-			held[r] = since
+			held[lost] = since
 		default:
 			dropLost(r, found.lost...)
 		}

@@ -1,8 +1,10 @@
 package replicaset
 
 import (
+	"bytes"
 	"context"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -15,10 +17,11 @@ import (
 )
 
 // A node that closes without a quorum cannot commit its last acks, nor requeue its deliveries. It keeps those commands in its directory,
-// and its next start resends them. If their session has ended by then, they are stale and are dropped.
+// and its next start resends them. A queue that has requeued the deliveries by then finds them stale.
 //
-// The kept data has the startID of the broker, and then for each command the number of its group, its length and its bytes. With
-// waiverStart in place of the startID it has no commands, and is the waiver of suspect.Probation for the next start.
+// The kept data has the startID of the broker, and then for each command the number of its group, its length and its bytes. The last
+// command may be the mark of the cluster. With waiverStart in place of the startID it has no commands, and is the waiver of
+// suspect.Probation for the next start.
 
 const waiverStart = 0
 
@@ -88,10 +91,22 @@ func (m *clusterNode) keepUnconfirmed() {
 	switch {
 	case !ok:
 	case data != nil:
-		m.unconfirmed.keepErr = log.Keep(append(wire.AppendUint64(nil, m.startID), data...))
+		m.unconfirmed.keepErr = log.Keep(slices.Concat(wire.AppendUint64(nil, m.startID), data, m.clusterMark()))
 	case m.set.needsWaiver():
 		_ = log.Keep(wire.AppendUint64(nil, waiverStart)) // without it the suspects wait for one more run
 	}
+}
+
+// clusterMark returns the record that ties kept commands to this cluster, or nil if the cluster has no ID. They name their session only by
+// its number, which another cluster has too. Earlier releases resend each record, so this one is a command without an effect.
+func (m *clusterNode) clusterMark() []byte {
+	cluster, ok := m.set.engine.(interface{ ClusterID() uint64 })
+	if !ok || cluster.ClusterID() == 0 {
+		return nil
+	}
+	const noQueue = 0
+	cmd := machine.Detach{Queue: noQueue, Consumer: model.ConsumerID(cluster.ClusterID())}.AppendTo(nil, 0)
+	return wire.AppendBytes(wire.AppendUvarint(nil, m.set.First.Log.Number()), cmd)
 }
 
 func (m *clusterNode) unconfirmedErr() error {
@@ -140,7 +155,8 @@ func (m *clusterNode) resendKept() {
 	if data == nil {
 		return
 	}
-	r := wire.NewReader(data)
+	unmarked := bytes.TrimSuffix(data, m.clusterMark())
+	r := wire.NewReader(unmarked)
 	start := r.Uint64()
 	if start == waiverStart {
 		if log.Keep(nil) == nil { // a waiver that stays would outlast a crash
@@ -150,23 +166,29 @@ func (m *clusterNode) resendKept() {
 	}
 	var session uint32
 	m.set.First.State.Look(func(state *machine.Machine) { session = state.SessionOfStart(m.node.Node(), start) })
-	if session != 0 && !m.resend(start, &r) {
+	ctx, end := m.withTimeout(m.trustPeriod())
+	defer end()
+	switch {
+	case session != 0:
+		// After an error the commands may still come in time.
+		_, _ = m.callTimed(ctx, func(dst []byte) []byte { return machine.AppendJoin(dst, m.node.Node(), start, m.node.Lease()) })
+		if m.resend(ctx, &r) {
+			break
+		}
 		if _, live := chans.Await(m.env.Running, m.live); live {
 			m.postLeave(session) // so that the groups which lack the commands count no failure
 		}
+	case len(unmarked) < len(data): // The metadata group may have had a quorum when the node left, and the group of a queue none.
+		m.resend(ctx, &r)
 	}
 	if m.env.Running.Err() == nil {
 		_ = log.Keep(nil) // a file that stays is stale
 	}
 }
 
-// resend renews the session of the broker with that startID, and proposes the commands in r. It reports whether all were applied while the
-// lease lasted. A group that has no quorum by then still gets them, unless its leader requeues the deliveries first.
-func (m *clusterNode) resend(start uint64, r *wire.Reader) (applied bool) {
-	ctx, end := m.withTimeout(m.trustPeriod())
-	defer end()
-	// After an error the commands may still come in time.
-	_, _ = m.callTimed(ctx, func(dst []byte) []byte { return machine.AppendJoin(dst, m.node.Node(), start, m.node.Lease()) })
+// resend proposes the commands in r, and reports whether all were applied before ctx ended. A group that has no quorum by then still gets
+// them, unless its leader requeues the deliveries first.
+func (m *clusterNode) resend(ctx context.Context, r *wire.Reader) (applied bool) {
 	applied = true
 	var calls []*commandlog.PendingCall
 	for r.Len() > 0 && r.Err() == nil {

@@ -190,6 +190,36 @@ func TestKeptAcksOfAnotherClusterAreDropped(t *testing.T) {
 	})
 }
 
+// The queue's group loses its majority first, so the node's session ends in order while its ack is only in its directory.
+func TestKeptAckOfANodeThatHasLeftHolds(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c, all := placedCluster(t, 5, 3, 8)
+		ctx := ctxOf(t)
+		c.ok(all[0].broker.PauseMoves(ctx, true))
+		c.ok(all[0].broker.Declare(ctx, bourse.Queue{Name: "q", MaxRetries: bourse.NoRetry, Replicas: 1}))
+		hosts, proxies := hostsAndProxies(all, c.nodesOf(all[0], "q"))
+		leaves := anySpare(proxies)
+		for range 2 {
+			_, err := leaves.broker.Enqueue(ctx, "q", bourse.Message{})
+			c.ok(err)
+		}
+		sub, err := leaves.broker.Subscribe(ctx, "q", bourse.SubscribeOptions{})
+		c.ok(err)
+		d, err := sub.Next(ctx)
+		c.ok(err)
+		hosts[0].stop()
+		c.ok(d.Ack())
+		require.ErrorIs(t, leaves.broker.Shutdown(ctx), bourse.ErrUnknownOutcome)
+		time.Sleep(2 * timing.MinLease)
+		back := c.run(hosts[0].cfg)
+		time.Sleep(2 * time.Second)
+		c.run(leaves.cfg)
+		s := c.statsOf(back, "q", func(s bourse.QueueStats) bool { return s.Delivered > 0 && s.Consumers == 0 })
+		require.Equal(t, uint64(1), s.Acked)
+		require.Equal(t, 1, s.Ready)
+	})
+}
+
 // The queue's group loses its majority, and the node leaves while the metadata group still has one.
 func TestLeavingBesideAStoppedQueueFailsNoMessage(t *testing.T) {
 	simulate(t, func(t *testing.T) {
@@ -198,12 +228,7 @@ func TestLeavingBesideAStoppedQueueFailsNoMessage(t *testing.T) {
 		c.ok(all[0].broker.PauseMoves(ctx, true))
 		c.ok(all[0].broker.Declare(ctx, bourse.Queue{Name: "q", MaxRetries: bourse.NoRetry, Replicas: 1}))
 		hosts, proxies := hostsAndProxies(all, c.nodesOf(all[0], "q"))
-		leaves := proxies[0]
-		for _, in := range proxies {
-			if !partsOf(in.node).cluster.IsVoter(in.node.Node()) {
-				leaves = in
-			}
-		}
+		leaves := anySpare(proxies)
 		_, err := leaves.broker.Enqueue(ctx, "q", bourse.Message{})
 		c.ok(err)
 		_, err = leaves.broker.Subscribe(ctx, "q", bourse.SubscribeOptions{})
@@ -215,6 +240,16 @@ func TestLeavingBesideAStoppedQueueFailsNoMessage(t *testing.T) {
 		s := c.statsOf(back, "q", func(s bourse.QueueStats) bool { return s.Delivered > 0 && s.Consumers == 0 })
 		require.Equal(t, 1, s.Ready)
 	})
+}
+
+// anySpare returns one of some nodes that does not vote in the metadata group, or else the first.
+func anySpare(nodes []*instance) *instance {
+	for _, in := range nodes {
+		if !partsOf(in.node).cluster.IsVoter(in.node.Node()) {
+			return in
+		}
+	}
+	return nodes[0]
 }
 
 func TestShutdownWithoutAQuorumEndsWithItsContext(t *testing.T) {
