@@ -130,6 +130,9 @@ func (r *run) resetConnections() {
 	}
 }
 
+// longestElection is the longest election timeout with the default Config.RTT.
+const longestElection = time.Second
+
 func (r *run) slowNetwork() {
 	w, _ := r.world.(*world.Bubble)
 	m := r.anyMember()
@@ -139,6 +142,9 @@ func (r *run) slowNetwork() {
 	for _, other := range without(r.members, m) {
 		w.Delay(m.args.IP, other.args.IP, extra)
 		w.Delay(other.args.IP, m.args.IP, extra)
+	}
+	if 2*extra > longestElection { // Raft takes such a node for absent, so it may lose its lease.
+		defer r.hinder(m)()
 	}
 	r.last(r.drawDuration())
 	w.Heal()

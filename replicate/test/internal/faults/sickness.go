@@ -66,10 +66,13 @@ func (r *run) mostlyTheLeader([]*member) []*member {
 	return r.nodes(leader)
 }
 
-// withOnlyCopies returns those of the nodes that alone store some queue.
+// withOnlyCopies returns those of the nodes that alone store some queue. An exclusive queue in the memory of its node does not count.
 func (r *run) withOnlyCopies(nodes []*member) []*member {
 	var holders []uint64
 	for _, q := range r.current.stats.Queues {
+		if app.IsInbox(q.Name) {
+			continue
+		}
 		for _, part := range append(slices.Clone(q.Shards), q) {
 			if len(part.Nodes) == 1 {
 				holders = append(holders, part.Nodes[0])

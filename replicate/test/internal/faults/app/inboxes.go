@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -18,12 +19,19 @@ import (
 // AMQPInbox begins the names of the exclusive queues of AMQP clients.
 const AMQPInbox = "amqp-inbox"
 
+const replyInbox = "replies"
+
 // Inboxes returns the number of the exclusive queues that the process with a slot reads while all is well.
 func (p *Plan) Inboxes(slot int) int {
 	if p.hasAMQPInbox(slot) {
 		return 3
 	}
 	return 2
+}
+
+// IsInbox reports whether a queue is one of those exclusive queues.
+func IsInbox(queue string) bool {
+	return strings.HasPrefix(queue, Broadcast+".") || strings.HasPrefix(queue, replyInbox+".") || strings.HasPrefix(queue, AMQPInbox)
 }
 
 func (p *Plan) hasAMQPInbox(slot int) bool { return p.AMQPInbox && slot == 0 }
@@ -44,7 +52,7 @@ func (a *app) startInboxes(ctx context.Context, slot int) *atomic.Pointer[string
 	})
 
 	current := new(atomic.Pointer[string])
-	replies := lasting("replies", "")
+	replies := lasting(replyInbox, "")
 	replies.Transient = true
 	replies.Exclusive = true
 	replies.AutoDelete = true

@@ -137,18 +137,26 @@ func (c *jobCheck) check() {
 }
 
 // checkExecution allows a run that began before the commit to execute the step after it. That run has lost its delivery and does not know
-// it yet, and its own commit is refused.
+// it yet, and its own commit is refused. The same holds for a run whose delivery was still on its way when the queue counted it as failed.
 func (c *jobCheck) checkExecution(i int) {
 	e := c.events[i]
 	committed, own := c.firstOf(Returns, e.Call), c.inRun(e, Returns, e.Call)
 	switch {
-	case committed < c.inRun(e, Begins, ""):
+	case committed < c.inRun(e, Begins, "") && (own != never || c.failuresAt(e) >= c.failuresAt(c.events[committed])):
 		c.wrongf(30, e, "runs the step %s again, which was committed: %v", e.Call, c.events[committed])
 	case own != never && c.events[own].Text != e.Text: // this also shows a commit whose answer nobody has seen
 		c.wrongf(30, e, "runs the step %s again, which was committed with %s", e.Call, c.events[own].Text)
 	case c.firstOf(Executes, e.Call) < i:
 		c.Durable.Repeated++
 	}
+}
+
+// failuresAt returns the failures with which the run of an event was delivered.
+func (c *jobCheck) failuresAt(e Event) int {
+	if begins := c.inRun(e, Begins, ""); begins != never {
+		return c.events[begins].Failures
+	}
+	return 0
 }
 
 func (c *jobCheck) checkValue(i int) {

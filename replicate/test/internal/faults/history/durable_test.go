@@ -76,6 +76,17 @@ func TestEachInvariantOfDurableJobsIsChecked(t *testing.T) {
 	}
 }
 
+func TestOnlyAnEarlierDeliveryMayBeginLate(t *testing.T) {
+	const late = "1 begins;1 executes a x;1 returns a x;2 begins;2 executes a y;"
+	for history, want := range map[string]int{late + "1 finishes": 0, late + "2 returns a x;2 finishes": 1} {
+		events := parseJob(t, history)
+		events[0].Failures = 1
+		if wrong := Check(events, Rules{}).Wrong; len(wrong) != want {
+			t.Errorf("%s\n\tfound %q", history, wrong)
+		}
+	}
+}
+
 func TestOnlyWaitsBeforeAClockStepAreTimed(t *testing.T) {
 	events := parseJob(t, "1 waits nap;2 returns nap -;2 finishes")
 	for step, want := range []int{0, 0, 1} {
