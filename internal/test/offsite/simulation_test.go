@@ -438,7 +438,7 @@ var traps = []struct{ name, file, right, wrong, found string }{
 	},
 	{
 		"the last segment keeps its size", "storage/rebuild.go",
-		"size: int64(b.end.Offset)}", "size: int64(b.end.Offset) + 4096}", "its restore does not open|does not start",
+		"size: int64(b.end.Offset)}", "size: int64(b.end.Offset) + 4096}", "its restore does not open|does not start|wanted a file of",
 	},
 	{
 		"a base ignores links that are ahead of its mark", "internal/offsite/base.go",
