@@ -34,6 +34,10 @@ jobs:
           node-version: 22
       - name: Let git read a checkout that another user owns
         run: git config --global --add safe.directory '*'
+      - name: Install micromamba, so that the linters need not be built
+        uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
       - run: .ci/run
       - name: Keep the whole output of failed steps
         if: failure()

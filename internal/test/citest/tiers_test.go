@@ -79,9 +79,25 @@ func TestTable(t *testing.T) {
 		}
 		own, _ := strconv.ParseFloat(found[2], 64) // 0 outside check-all
 		minutes += own
+		checkFitsRunner(t, line)
 	}
 	if minutes > 75 {
 		t.Errorf("the steps of check-all add up to %.0f minutes; make one smaller", minutes)
+	}
+}
+
+// checkFitsRunner checks a step of the tier long against GitHub's limits for a job, which are 360 minutes and 14 GB. A runner may be slower
+// than the machine that the table describes, and the container, the modules and the build cache take a part of its disk.
+func checkFitsRunner(t *testing.T, step string) {
+	const mostMinutes, mostGB = 180, 9
+	found := regexp.MustCompile(`long=([\d.]+) (?:.* (\d+) GB of disk)?`).FindStringSubmatch(step)
+	if found == nil {
+		return
+	}
+	minutes, _ := strconv.ParseFloat(found[1], 64) // TestTable has checked its form
+	gigabytes, _ := strconv.Atoi(found[2])         // 0 if the step names none
+	if minutes > mostMinutes || gigabytes > mostGB {
+		t.Errorf("a step of long may take %d minutes and %d GB of disk: %s", mostMinutes, mostGB, step)
 	}
 }
 
