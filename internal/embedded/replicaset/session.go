@@ -160,7 +160,7 @@ func (m *clusterNode) keepAlive(session uint32, asked model.Instant) {
 	first := m.set.First
 	round := m.renewalRound()
 	var held heldSessions
-	for reroutes := uint64(0); m.sleep(m.untilTick()); {
+	for reroutes := uint64(0); m.sleep(m.untilTick(asked + model.Instant(lease)/renewAfter)); {
 		if first.Leader.Elected() {
 			_ = first.Log.Post(machine.AppendTick) // an error means that the log is closed
 		}
@@ -227,11 +227,16 @@ func (m *clusterNode) renewTogether() bool {
 	return usual != 0 && nodes > maxNodesRenewingAlone
 }
 
-func (m *clusterNode) untilTick() time.Duration {
-	if !m.renewTogether() {
-		return tickInterval
+// untilTick returns how long keepAlive may sleep. Each wake-up shifts its ticks, so it also heeds when the renewal is due. A renewal that is
+// a tick late would leave too little of the lease to replace a lost connection.
+func (m *clusterNode) untilTick(renewalDue model.Instant) time.Duration {
+	if m.renewTogether() {
+		return tickInterval - time.Duration(m.env.Now())%tickInterval
 	}
-	return tickInterval - time.Duration(m.env.Now())%tickInterval
+	if left := time.Duration(renewalDue - m.leaseNow()); left > 0 {
+		return min(left, tickInterval)
+	}
+	return tickInterval
 }
 
 // renewalRound returns a number that changes on all nodes at once, each time that their leases are due for renewal. It is always 0 unless

@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
+	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
 // Goal: while a relay exists, a broken link costs only a pause, and the cluster can be operated as usual. Method: nodes with an IP address
@@ -185,5 +186,28 @@ func TestMembersChangeWhileALinkIsBroken(t *testing.T) {
 		l.all = slices.Delete(l.all, 1, 2)
 		l.settle(l.all...)
 		l.take(l.all[0], "q", 20)
+	})
+}
+
+// Replacing a lost connection takes up to four seconds, and a node trusts its lease for less than seven. So no renewal may be late,
+// whenever a declaration has woken the node.
+func TestLeasesAreRenewedInTime(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		const step = 50 * time.Millisecond
+		l, ctx := newLinked(t, 3), ctxOf(t)
+		b := l.all[0].broker
+		l.ok(b.Declare(ctx, bourse.Exchange{Name: "x"}, bourse.Queue{Name: "q"}))
+		for i := range 300 {
+			if i%27 == 0 {
+				l.ok(b.Declare(ctx, bourse.Binding{Exchange: "x", Queue: "q", Key: fmt.Sprint(i)}))
+			}
+			passes(step)
+			stats, err := b.StatsContext(ctx)
+			l.ok(err)
+			require.Len(t, stats.Cluster.Nodes, len(l.all))
+			for _, n := range stats.Cluster.Nodes {
+				require.Greater(t, n.Lease, timing.MinLease*4/5-step, "node %d", n.Node)
+			}
+		}
 	})
 }

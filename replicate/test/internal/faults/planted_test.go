@@ -65,7 +65,7 @@ type search struct {
 	edits []planted.Edit
 }
 
-// repeats says how often TestCases has a run: in its sample, and with -all.
+// repeats says how often TestCases has a run: in its sample, and among all combinations.
 type repeats struct{ sample, all int }
 
 func (b plantedBug) foundBy(s spec, runs repeats) search {
