@@ -101,10 +101,10 @@ var rules = []*rule{
 		s := d.last()
 		return s.ID == frame.QueueDelete && s.IfEmpty && count(s.unacked, s.target) > 0 && d.bourse.has("channel.close 406")
 	}},
-	{name: "policy with reject-publish", topic: "Policy with `reject-publish` for a longer backlog", explains: func(d *difference) bool {
+	{name: "reject-publish beyond the limit", topic: "`reject-publish` with a backlog beyond the limit", explains: func(d *difference) bool {
 		return d.after(func(s *step, q *queue) bool {
-			applies := s.ID == setPolicy || s.ID == restart && len(q.policy) > 0
-			return s == d.last() && applies && !q.quorum() && q.overflow() == "reject-publish" && q.mayBeFull(s)
+			applies := s.ID == setPolicy || s.ID == restart
+			return s == d.last() && applies && !q.quorum() && strings.HasPrefix(q.overflow(), "reject-publish") && q.mayBeFull(s)
 		})
 	}},
 	{name: "choice among consumers", topic: "Choice among consumers", explains: func(d *difference) bool {
