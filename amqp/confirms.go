@@ -12,8 +12,11 @@ type publish struct {
 	confirm  *bourse.Confirm
 	tag      uint64 // 0 outside confirm mode
 	exchange string
+	queue    string // its only target, if it has named that; otherwise ""
 	bytes    int
 	returned *returned // nil unless the message is mandatory
+
+	isLateReply bool // it counts in lateConfirms.replies
 }
 
 // returned holds the parts of a message that basic.return needs.
@@ -71,12 +74,12 @@ func (ch *channel) onConfirmSelect(m *frame.Method) error {
 	return nil
 }
 
-// awaitConfirms returns when the channel's publishes are done, and the client's confirms are queued.
+// awaitConfirms returns when the channel's publishes are done, and the client's confirms are queued. It does not wait for late replies.
 func (ch *channel) awaitConfirms() {
 	c := ch.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for ch.pending > 0 && c.ctx.Err() == nil {
+	for ch.pending > ch.late.replies && c.ctx.Err() == nil {
 		c.changed.Wait()
 	}
 }
@@ -153,6 +156,9 @@ func (ch *channel) report(publishes []publish) int {
 			m.ID = frame.BasicNack
 		}
 		ch.sendLocked(&m)
+	}
+	if first.isLateReply {
+		ch.late.replies--
 	}
 	ch.pending -= n
 	c.pending -= n

@@ -210,6 +210,9 @@ func (ch *channel) onBody(payload []byte) error {
 func (ch *channel) publish(in *incoming) error {
 	c, m := ch.conn, &in.message
 	p := publish{exchange: m.Exchange, bytes: len(m.Body) + len(m.Properties)}
+	if m.Exchange == "" && len(m.MoreKeys) == 0 {
+		p.queue = m.RoutingKey
+	}
 	if m.Mandatory {
 		p.returned = &returned{routingKey: m.RoutingKey, stored: m.Properties, body: m.Body}
 	}

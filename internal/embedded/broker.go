@@ -149,6 +149,13 @@ func (b *Broker) Known() *topology.Topology { return b.Routes.Load() }
 // HasLocalQueues reports whether some node may have exclusive queues in its memory. Package amqp finds this method by its name.
 func (b *Broker) HasLocalQueues() bool { return b.Replicas.HasLocalQueues() }
 
+// IsLocalQueue reports whether a queue is one of those. Package amqp finds this method by its name too.
+func (b *Broker) IsLocalQueue(name string) bool {
+	known := b.Known()
+	q, ok := known.Queue(name)
+	return ok && known.IsLocal(q.ID)
+}
+
 func (b *Broker) HandOver() {
 	b.early.stop()
 	b.Mode.HandOver()

@@ -413,6 +413,7 @@ func TestAMQPConfirmsOvertakeAReplyToADeadOwner(t *testing.T) {
 			last = publish("durable")
 		}
 		require.True(t, last.Wait())
+		r.ok(channel.Qos(1, 0, false)) // a method that waits would hold up all channels
 		require.Less(t, time.Since(begin), time.Second)
 		require.False(t, reply.Acked())
 		require.True(t, reply.Wait())
