@@ -195,7 +195,8 @@ type Config struct {
 	//
 	// With it the node stops taking part, as if its process had ended, and calls OnFailure once. The error matches bourse.ErrStorage and
 	// has the cause. All calls of the broker return it, also those that were waiting, and Health.Live is false. Shut the application down
-	// then, and let its supervisor restart it: the directory may stay locked until the process ends.
+	// then, and let its supervisor restart it: the directory may stay locked until the process ends. The node then also fails if its
+	// machine has replaced the IP address that it advertises by default, since a restart cures that.
 	//
 	// It runs on a goroutine of its own, and may call Close or Shutdown. A panic in it is logged. The cancel function of
 	// context.WithCancelCause fits. A lack of file descriptors, inodes or disk space is no failure: the node waits, and reports a problem.

@@ -25,6 +25,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/flowcontrol"
 	"github.com/boursemq/bourse/replicate/internal/group"
 	"github.com/boursemq/bourse/replicate/internal/health"
+	"github.com/boursemq/bourse/replicate/internal/hostport"
 	"github.com/boursemq/bourse/replicate/internal/leaders"
 	"github.com/boursemq/bourse/replicate/internal/members"
 	"github.com/boursemq/bourse/replicate/internal/peers"
@@ -165,6 +166,9 @@ func (n *Node) run() {
 		n.stopper.Go(func() { n.reviver.Run(ctx) })
 		n.stopper.Go(func() { n.coordinator.Run(ctx) })
 		n.stopper.Go(func() { n.guard.Run(ctx) })
+	}
+	if n.cfg.joins() && hostport.IsChosen(n.cfg.Advertise, n.cfg.Listen) {
+		n.stopper.Go(n.ownAddress().Watch)
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/flowcontrol"
 	"github.com/boursemq/bourse/replicate/internal/group"
 	"github.com/boursemq/bourse/replicate/internal/health"
+	"github.com/boursemq/bourse/replicate/internal/hostport"
 	"github.com/boursemq/bourse/replicate/internal/leaders"
 	"github.com/boursemq/bourse/replicate/internal/members"
 	"github.com/boursemq/bourse/replicate/internal/membership"
@@ -419,4 +420,16 @@ func replicaAs[Group any](n *Node) func(groupID uint64) Group {
 		}
 		return g
 	}
+}
+
+func (n *Node) ownAddress() discovery.OwnAddress {
+	cfg := &n.cfg
+	a := discovery.OwnAddress{
+		NodeID: cfg.NodeID, Address: cfg.RaftAddress, Timing: cfg.timing(), Stopper: n.stopper, Problems: n.problems,
+		Successor: func() string { return hostport.Successor(cfg.RaftAddress, cfg.Listen, cfg.Join) },
+	}
+	if cfg.OnFailure != nil {
+		a.Fail = n.failure.Fail
+	}
+	return a
 }

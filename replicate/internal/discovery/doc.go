@@ -14,6 +14,7 @@
 //   - dns.go: resolving an entry of Join to the addresses of its nodes
 //   - form.go: forming a cluster, or asking one for admission
 //   - watch.go: looking for moved members and for a second cluster, and checking the node's own address
+//   - ownaddress.go: noticing that the machine has lost the address which the node has chosen
 //   - arbiter.go: keeping the node's data from serving while another cluster has the same jobs
 //   - filled.go: when a restored, recovered or imported directory becomes a cluster
 package discovery

@@ -16,10 +16,10 @@ func Advertised(advertise, listen string, join []string) (string, error) {
 	if host, port, err := net.SplitHostPort(advertise); err == nil {
 		return net.JoinHostPort(host, port), nil // a template for both families puts an IPv4 address into brackets too
 	}
-	host, port, _ := net.SplitHostPort(listen)
-	if advertise != "" || !IsUnspecified(host) {
+	if !IsChosen(advertise, listen) {
 		return cmp.Or(advertise, listen), nil
 	}
+	_, port, _ := net.SplitHostPort(listen)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	var targets []netip.Addr
@@ -29,6 +29,28 @@ func Advertised(advertise, listen string, join []string) (string, error) {
 	}
 	ip, err := ownAddress(targets, routeTo, interfaceAddresses(), len(join) == 0)
 	return net.JoinHostPort(ip.String(), port), err
+}
+
+// IsChosen reports whether Advertised chooses one of the machine's IP addresses.
+func IsChosen(advertise, listen string) bool {
+	host, _, _ := net.SplitHostPort(listen)
+	return advertise == "" && IsUnspecified(host)
+}
+
+// Successor returns what Advertised would choose now, if this machine no longer has the address that it has chosen before. Otherwise, and
+// while the machine has no other address, it returns "".
+func Successor(chosen, listen string, join []string) string {
+	isOwn := func(address string) bool {
+		parsed, _ := netip.ParseAddrPort(address) // an invalid address is not the machine's
+		return slices.Contains(interfaceAddresses(), parsed.Addr())
+	}
+	if parsed, err := netip.ParseAddrPort(chosen); err != nil || !parsed.Addr().IsGlobalUnicast() || isOwn(chosen) {
+		return ""
+	}
+	if now, err := Advertised("", listen, join); err == nil && now != chosen && isOwn(now) {
+		return now
+	}
+	return ""
 }
 
 // ownAddress chooses the address of this machine from which it reaches the targets, or else its only address. alone says that Config.Join
