@@ -31,7 +31,9 @@ func (o *Ownership) keep(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	o.release(ctx)
+	if err := o.release(ctx); ctx.Err() == nil { // Otherwise leave has ended ctx, and tries again.
+		o.warnOfRelease(err)
+	}
 	o.root.log.Info(rightsOf[standby].notReady)
 	for ctx.Err() == nil {
 		o.lease.client.sleep(ctx, o.lease.tick)
@@ -145,11 +147,15 @@ func (o *Ownership) handOver(ctx context.Context) {
 	}
 }
 
-func (o *Ownership) release(ctx context.Context) {
+func (o *Ownership) release(ctx context.Context) error {
 	if o.bequeathed.Load() {
-		return
+		return nil
 	}
-	if err := o.lease.release(ctx, o.root.run); err != nil {
+	return o.lease.release(ctx, o.root.run)
+}
+
+func (o *Ownership) warnOfRelease(err error) {
+	if err != nil {
 		o.root.log.Warn("the lease in the bucket cannot be released, so the next broker waits for its end", "err", err.Error())
 	}
 }

@@ -249,7 +249,7 @@ func (o *Ownership) leave(u *Uploader, reachable bool) {
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
 		defer o.system.AfterFunc(startRetryTime, cancel)()
-		o.release(ctx)
+		o.warnOfRelease(o.release(ctx))
 	}
 }
 

@@ -175,6 +175,9 @@ func (w logWriter) Write(line []byte) (int, error) {
 	if !w.in.hasEnded() {
 		_, text, _ := strings.Cut(strings.TrimSpace(string(line)), " level=")
 		w.in.w.line.noteChange(w.in.name, "logs", dirAttribute.ReplaceAllString(text, ""))
+		if strings.Contains(text, "cannot be released") && strings.Contains(text, "no answer within 0s") {
+			w.in.w.line.violate("", "%s blames the bucket for a request that it has cancelled itself", w.in.name)
+		}
 	}
 	return len(line), nil
 }
