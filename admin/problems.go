@@ -287,7 +287,7 @@ func (s *snapshot) brokerProblems(add func(problemJSON)) {
 	}
 	offsiteProblems(&st.Offsite, add)
 	if st.Storage.DiskFull {
-		add(problemJSON{kind: problemDiskFull, Text: "The disk is full, so publishes are refused."})
+		add(problemJSON{kind: problemDiskFull, Text: "The disk is full, or no descriptor or inode is left, so publishes are refused."})
 	} else if st.Storage.DiskLow {
 		add(problemJSON{kind: problemDiskFull, Text: "The disk has less free space than Options.MinFreeDisk, so publishes are refused."})
 	}
