@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -160,10 +161,11 @@ func (a *ageing) sample() {
 	a.t.Logf("%+v", h)
 	a.samples.AddResources("instance", h.Resources, levels.Resources{HeapBytes: 1 << 20, Goroutines: 10, Files: 4})
 	a.samples.Add(levels.Gauge{Name: "KiB on disk", Slack: 1024}, h.DirectoryKiB)
-	for kind, n := range h.Objects {
-		a.samples.Add(levels.Gauge{Name: "objects in " + kind, Slack: objectSlack[kind]}, float64(n))
+	for kind, slack := range objectSlack {
+		a.samples.Add(levels.Gauge{Name: "objects in " + kind, Slack: slack}, float64(h.Objects[kind]))
 	}
+	require.Subset(a.t, slices.Collect(maps.Keys(objectSlack)), slices.Collect(maps.Keys(h.Objects)))
 }
 
-// objectSlack allows for one more base, with the links that follow it.
-var objectSlack = map[string]float64{"base": 1, "log": 1024, "lease": 8}
+// objectSlack has each kind of object. It allows for one more base with the links that follow it, and for the renewals of one lease.
+var objectSlack = map[string]float64{"base": 1, "log": 1024, "lease": 8, "probe": 0, "probes": 0}
