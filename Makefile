@@ -20,7 +20,7 @@ bench:     ## the benchmarks of the root module
 check-all: ## every kind of fault once, with fresh seeds; at most 75 minutes; needs root
 	.ci/check --tier check-all $(AREA)
 
-long:      ## all combinations and large sizes, planted bugs, older releases and other platforms; needs root and 14 GB of disk
+long:      ## more combinations, large sizes, planted bugs, older releases and other platforms; needs root and 14 GB of disk
 	.ci/check --tier long $(AREA)
 
 speed:     ## the checks against regressions of speed; needs root and an idle machine
