@@ -64,7 +64,7 @@ linters:
       - path: ^(internal/(clock|cli)|bench|examples|cmd|replicate)/.*$
         linters: [forbidigo]
         text: time comes from
-      - path: ^(storage/fs.*\.go|(bench|examples|cmd|replicate|internal/cli|internal/test/((broker|engine|job|flow|rabbit)test|planted|testenv))/.*|.*_test\.go)$
+      - path: ^(storage/fs.*\.go|(bench|examples|cmd|replicate|internal/cli|internal/test/((broker|engine|job|flow|rabbit)test|levels|planted|testenv))/.*|.*_test\.go)$
         linters: [forbidigo]
         text: files are opened
       - path: ^((bench|replicate/test/internal/faults|internal/test/(sim|sample|enginetest|brokertest|flowtest))/.*|(.*/)?[^/]*_test\.go)$
