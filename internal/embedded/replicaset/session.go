@@ -227,8 +227,8 @@ func (m *clusterNode) renewTogether() bool {
 	return usual != 0 && nodes > maxNodesRenewingAlone
 }
 
-// untilTick returns how long keepAlive may sleep. Each wake-up shifts its ticks, so it also heeds when the renewal is due. A renewal that is
-// a tick late would leave too little of the lease to replace a lost connection.
+// untilTick returns how long keepAlive may sleep. Each wake-up shifts its ticks, so it also heeds when the renewal is due. A renewal that
+// is a tick late would leave too little of the lease to replace a lost connection.
 func (m *clusterNode) untilTick(renewalDue model.Instant) time.Duration {
 	if m.renewTogether() {
 		return tickInterval - time.Duration(m.env.Now())%tickInterval
