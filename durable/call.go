@@ -69,10 +69,7 @@ func (c *call) value(ctx context.Context) (string, error) {
 	if model.EqualValues(stored, c.write.Value) {
 		return c.write.Value, nil
 	}
-	ctx, cancel := c.r.queue.untilDeadline(context.WithoutCancel(ctx))
-	defer cancel()
-	u := c.r.queue.unacked
-	value, err := u.Consumer.JournalValue(ctx, u.Ticket, stored)
+	value, err := c.r.queue.value(ctx, stored)
 	if err != nil {
 		err = c.describe(errtext.Errorf("read the stored value: %w", err))
 		c.r.end(err)

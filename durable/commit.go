@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/jobs/pool"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/storage"
 )
 
 // queue is the way from a run to the queue that has its journal.
@@ -24,7 +25,7 @@ type queue struct {
 const (
 	// minCommitTimeout is how long a commit may take although the ack deadline is near or over. The queue may not have noticed that yet.
 	minCommitTimeout = 5 * time.Second
-	// The backoff between the attempts of a commit.
+	// The backoff between the attempts of a commit or a read.
 	minCommitBackoff = 10 * time.Millisecond
 	maxCommitBackoff = time.Second
 )
@@ -34,9 +35,35 @@ func (q *queue) open(ctx context.Context) (model.Journal, error) {
 	if err := q.unacked.Check(); err != nil {
 		return "", err
 	}
-	opened, err := q.unacked.Consumer.OpenJournal(ctx, q.unacked.Ticket)
+	var opened model.OpenedJournal
+	err := q.read(ctx, func() (err error) {
+		opened, err = q.unacked.Consumer.OpenJournal(ctx, q.unacked.Ticket)
+		return err
+	})
 	q.job = opened.Job
 	return opened.Journal, err
+}
+
+// value returns the value for which a handle in the journal stands. As with a commit, the end of ctx does not stop it.
+func (q *queue) value(ctx context.Context, handle string) (value string, err error) {
+	ctx = context.WithoutCancel(ctx)
+	err = q.read(ctx, func() (err error) {
+		bounded, cancel := q.untilDeadline(ctx)
+		defer cancel()
+		value, err = q.unacked.Consumer.JournalValue(bounded, q.unacked.Ticket, handle)
+		return err
+	})
+	return value, err
+}
+
+// read repeats a read while the broker has no file descriptor for it. That is no fault of the job, and must not use up its retries.
+func (q *queue) read(ctx context.Context, attempt func() error) error {
+	for backoff := minCommitBackoff; ; backoff = min(2*backoff, maxCommitBackoff) {
+		err := attempt()
+		if !errors.Is(err, storage.ErrNoDescriptor) || ctx.Err() != nil || !q.backOff(backoff) {
+			return err
+		}
+	}
 }
 
 // commit writes to the journal, and returns the entry once it is durable. The effect of a step has happened by now, so the end of ctx does
@@ -85,7 +112,7 @@ func (q *queue) retry(ctx context.Context, w *model.JournalWrite) (model.Journal
 		if err == nil || refused(err) {
 			return entry, err
 		}
-		if !temporary(err) || q.left() <= 0 || !q.pause(backoff) || c.Check(t) != nil {
+		if !temporary(err) || !q.backOff(backoff) {
 			if inDoubt {
 				err = backend.UnknownOutcome(err)
 			}
@@ -110,7 +137,7 @@ func needsUpgrade(err error) bool {
 
 // temporary reports whether another attempt may succeed. context.Canceled comes from untilDeadline, and the deadline may have moved.
 func temporary(err error) bool {
-	if errors.Is(err, bourse.ErrDiskFull) {
+	if errors.Is(err, bourse.ErrDiskFull) || errors.Is(err, storage.ErrNoDescriptor) {
 		return true
 	}
 	if errors.Is(err, bourse.ErrStorage) || errors.Is(err, bourse.ErrClosed) {
@@ -139,14 +166,17 @@ func (q *queue) untilDeadline(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// pause waits for d, and returns false if the consumer ends first.
-func (q *queue) pause(d time.Duration) bool {
+// backOff waits for d, and reports whether the delivery is still there for another attempt.
+func (q *queue) backOff(d time.Duration) bool {
+	if q.left() <= 0 {
+		return false
+	}
 	over := make(chan struct{})
 	stop := q.clock.AfterFunc(d, func() { close(over) })
 	defer stop()
 	select {
 	case <-over:
-		return true
+		return q.unacked.Consumer.Check(q.unacked.Ticket) == nil
 	case <-q.unacked.Consumer.Done():
 		return false
 	}

@@ -1,8 +1,11 @@
 package api_test
 
-// Goal: deliveries and dead letters continue soon after the process has file descriptors again. Method: see repair_descriptors_test.go.
+// Goal: deliveries, dead letters and durable jobs continue soon after the process has file descriptors again. Method: see
+// repair_descriptors_test.go.
 
 import (
+	"context"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -11,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/durable"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
@@ -63,4 +67,47 @@ func TestAllWaitsForDescriptors(t *testing.T) {
 		require.False(t, refuse.Load(), "some reads have failed")
 		require.NoError(t, b.Close())
 	})
+}
+
+// Without a retry, a failure would be final. A journal has the shorter value itself, and a handle for the longer one.
+func TestDurableJobWaitsForDescriptors(t *testing.T) {
+	for _, size := range []int{1000, 20_000} {
+		synctest.Test(t, func(t *testing.T) {
+			var short atomic.Bool
+			var refused atomic.Int64
+			b := segmentEach(t, refusingOpens(new(storage.MemFS), func() bool { return short.Load() && refused.Add(1) > 0 }))
+			require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "durable", MaxRetries: bourse.NoRetry}))
+			send(t, b, "durable", "job")
+			want := strings.Repeat("v", size)
+			var got string
+			handle := durable.Handler(func(ctx context.Context, r *durable.Run, _ struct{}) error {
+				value, err := durable.Step(ctx, r, "step", func(context.Context) (string, error) { return want, nil })
+				if err != nil {
+					return err
+				}
+				got = value
+				return durable.Sleep(ctx, r, "sleep", time.Minute)
+			})
+			run := func() *bourse.Delivery {
+				d, err := b.Get(ctx, "durable")
+				require.NoError(t, err)
+				sendSegments(t, b) // so that the segment of the step is closed
+				for _, err := range b.Browse(ctx, "jobs", bourse.BrowseOptions{}) {
+					require.NoError(t, err)
+				}
+				return d
+			}
+			require.NoError(t, handle(ctx, struct{}{}, run()))
+			<-time.After(2 * time.Minute)
+
+			d := run()
+			got = ""
+			short.Store(true)
+			time.AfterFunc(5*time.Second, func() { short.Store(false) })
+			require.NoError(t, handle(ctx, struct{}{}, d))
+			require.NotZero(t, refused.Load())
+			require.Equal(t, want, got)
+			require.NoError(t, b.Close())
+		})
+	}
 }

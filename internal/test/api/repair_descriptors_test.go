@@ -36,12 +36,17 @@ func segmentEach(t *testing.T, fs storage.FS) *bourse.Broker {
 	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: fs, SegmentBytes: 4 << 10, CacheBytes: -1})
 	require.NoError(t, err)
 	b := open(t, bourse.Options{Engine: e}, bourse.Queue{Name: "jobs"})
+	sendSegments(t, b)
+	return b
+}
+
+func sendSegments(t *testing.T, b *bourse.Broker) {
+	t.Helper()
 	noise, body := rand.NewChaCha8([32]byte{}), make([]byte, 3500)
 	for range manySegments {
 		_, _ = noise.Read(body)
 		send(t, b, "jobs", string(body))
 	}
-	return b
 }
 
 func TestRepairKeepsMessagesItCannotOpen(t *testing.T) {
