@@ -77,6 +77,9 @@ func (r *run) fillOneDisk() {
 }
 
 func (r *run) fillAllDisks() {
+	if r.has(cluster) { // One node may run out of prepared segments, and be degraded, while the others still have a quorum.
+		defer r.hinder(r.brokers()...)()
+	}
 	r.takeSpace(r.brokers(), "a publish gets ErrDiskFull", func() bool {
 		_, full := r.storeSegments(r.anyMember(), 1)
 		return full

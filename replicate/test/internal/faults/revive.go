@@ -14,7 +14,8 @@ import (
 // revive takes two of three replicas from a queue, revives all queues that have stopped, and lets the two nodes come back.
 //
 // A revival may lose what the survivor lacks, and the checkers allow no loss. So the two nodes lose each other first: from then on nothing
-// is committed without the survivor. Once their leases are over they meet again, as a majority of the old replicas.
+// is committed without the survivor. Once their leases are over they meet again, as a majority of the old replicas. Only a transient
+// message may be lost, since its confirm does not wait for a commit.
 func (r *run) revive() {
 	r.withoutChurn(func() {
 		r.current.stats = r.survey(r.brokers()[0])
@@ -28,6 +29,7 @@ func (r *run) revive() {
 		rest := without(r.brokers(), lost...)
 		reunite := r.cutOff(lost[:1], lost)
 		r.wait(3 * time.Second)
+		began := time.Now()
 		r.burst(r.members...)
 		r.wait(r.draw(12 * time.Millisecond))
 		restore := r.cutOff(lost, r.members)
@@ -39,6 +41,9 @@ func (r *run) revive() {
 		r.until(fmt.Sprint("the queue ", queue, " is stopped"), serveLimit, func() bool { return r.isStopped(rest[0], queue) })
 		r.armRevivalSteps(rest)
 		r.reviveAll(queue, rest)
+		if r.has(transient) {
+			r.transients.ledger.Revived(began, time.Now())
+		}
 
 		r.wait(lease - time.Since(cut))
 		reunite()

@@ -118,9 +118,11 @@ func (r *run) checkTransient() string {
 	allWell := e.ends == 0 && !e.splits && every(r.members, func(m *member) bool { return e.fates[m] == survives })
 	for _, m := range filter(r.members, func(m *member) bool { return e.fates[m] == survives }) {
 		own := filter(events, func(event history.Event) bool { return event.Member == m.args.Member })
+		// A balancer leads the next connection to another node, and an exclusive queue does not move with its client.
+		moves := r.has(balanced) && slices.Contains(e.victims, m)
 		for _, event := range own {
 			byNode := m.args.Role == app.Node && !strings.HasPrefix(event.Queue, app.AMQPInbox)
-			if event.Kind == history.Deaf && (byNode || allWell) {
+			if event.Kind == history.Deaf && (byNode || allWell && !moves) {
 				return fmt.Sprint("I55 an exclusive queue has ended, although its owner was spared: ", event)
 			}
 		}

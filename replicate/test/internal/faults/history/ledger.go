@@ -39,6 +39,7 @@ type Ledger struct {
 	ends     map[int]bool        // by process
 	moves    map[int][]time.Time // by process: when that client may have changed its server
 	crashed  time.Time           // when a process has last crashed, or reported such a loss
+	revivals [][2]time.Time      // from the loss of a majority until its queues were revived
 }
 
 // posting is one publish.
@@ -92,6 +93,13 @@ func (l *Ledger) Add(e Event) {
 			}
 		}
 	}
+}
+
+// Revived says that some queues had no majority in a stretch of time, which a revival has ended.
+func (l *Ledger) Revived(from, to time.Time) { l.revivals = append(l.revivals, [2]time.Time{from, to}) }
+
+func (l *Ledger) duringRevival(m *posting) bool {
+	return slices.ContainsFunc(l.revivals, func(r [2]time.Time) bool { return !m.confirmed.Before(r[0]) && !m.sends.At.After(r[1]) })
 }
 
 func (l *Ledger) end(q *inbox, at time.Time) {
@@ -226,6 +234,8 @@ func (l *Ledger) excused(m *posting, q *inbox, overtaker Event) bool {
 		return !source.ended.IsZero()
 	case promise == DeadLetter || promise == Plain && !q.exclusive():
 		return false
+	case !q.exclusive() && l.duringRevival(m):
+		return true
 	case m.sends.Count == ByClient: // the history does not say which node has served it
 		return l.crashed.After(m.sends.At)
 	case closed:
