@@ -15,6 +15,7 @@ func TestTheLedgerIsChecked(t *testing.T) {
 		return "1 sends " + target + "/" + name + " 0 0 " + string(promise) + ";1 sent " + name + " 0;"
 	}
 	const listens, idle = "2 listens q/y 0;", "3 log - 0;"
+	const revival = "3 log revived 0;" // of a majority that was lost 3 s before
 	one := listens + sent("y", "s.1", Fast)
 	two := one + sent("y", "s.2", Fast)
 	kept := sent("x", "s.1", Fast)
@@ -49,11 +50,20 @@ func TestTheLedgerIsChecked(t *testing.T) {
 		{"I53", kept + "3 heard k/s.2 0;1 ended - 0"},
 		{"I53", sent("k", "s.1", Plain) + "1 ended - 0"},
 		{"I54", sent("k", "s.1", DeadLetter) + "3 heard k/s.1 0;3 heard k/s.1 0"},
+
+		{"", kept + revival},
+		{"I53", kept + idle + idle + revival},
+		{"I53", revival + idle + kept},
+		{"I53", sent("k", "s.1", Plain) + revival},
+		{"I52", one + revival},
 	} {
 		ledger := NewLedger("k", "x")
 		events := parse(t, strings.TrimSuffix(c.history, ";"))
 		for _, e := range events {
 			ledger.Add(e)
+			if e.Name == "revived" {
+				ledger.Revived(e.At.Add(-3*time.Second), e.At)
+			}
 		}
 		found := slices.Concat(ledger.Settle(events[len(events)-1].At.Add(time.Second)))
 		named := ""
