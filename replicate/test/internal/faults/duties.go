@@ -108,10 +108,21 @@ func (d *duties) leaders(id uint64) []*member {
 	if len(elected) == 0 {
 		elected = electable
 	}
+	elected = append(elected, without(d.lingeringLeaders(id), elected...)...)
 	if id == metadataGroup {
 		return elected
 	}
 	return d.afterHandover(id, elected, electable)
+}
+
+// lingeringLeaders returns the leaders of a group that keep a majority as long as they send no jumbo frame. No connection opens on such a
+// route, but those that are open go on. So the other nodes may or may not elect another leader.
+func (d *duties) lingeringLeaders(id uint64) []*member {
+	n := reach{d.reach().nodes, maps.Clone(d.broken)}
+	maps.DeleteFunc(n.broken, func(_ route, kind defect) bool { return kind == dropsJumbo })
+	return filter(d.nodes(d.group(id).leaders...), func(m *member) bool {
+		return slices.ContainsFunc(d.memberships(id), func(voters []*member) bool { return n.reachesMajority(m, voters) })
+	})
 }
 
 // afterHandover replaces each leader that can have no lease by the voters that must take its group over, if there are any.
