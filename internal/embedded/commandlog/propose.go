@@ -16,7 +16,7 @@ type Encoder = func(dst []byte, at model.Instant) []byte
 // Durability says when a command is fsynced, and whether the log takes it when the disk is full.
 type Durability byte
 
-// The values of Durability. A full disk refuses Lazily, Durably and DurablyEarly.
+// The values of Durability. A full disk refuses Durably and DurablyEarly.
 const (
 	// Lazily means that the command is written before it is applied, and fsynced with the next durable command.
 	Lazily Durability = iota

@@ -173,7 +173,7 @@ func (l *Leadership) proposeSession(term uint64) (engine.Answer, error) {
 	l.setbacks.note(now.Offset, true)
 	how := commandlog.Lazily
 	if lease == 0 && !model.Near(now.Offset, before.Offset, minStep) {
-		how = commandlog.DurablyEarly // after a power cut, the next start would otherwise not count the time of this run
+		how = commandlog.DurablyEarlyEvenIfFull // after a power cut, the next start would otherwise not count the time of this run
 	}
 	answer, err := l.log.Call(context.Background(), how, func(dst []byte, at model.Instant) []byte {
 		if lease != 0 {

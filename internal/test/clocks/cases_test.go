@@ -1,6 +1,7 @@
 package clocks
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -91,6 +92,28 @@ func TestCorrectionOnAFullDisk(t *testing.T) {
 		w.pass(time.Minute)
 		require.Equal(w, 1, w.stats().Delayed)
 	})
+}
+
+// A start fsyncs a step of the clock, and a full disk must take that record. Otherwise no consumer could drain the backlog.
+func TestStartOnAFullDiskAfterAStep(t *testing.T) {
+	for _, wrongBy := range clockErrors {
+		for _, how := range []ending{closed, killed, powerCut} {
+			t.Run(fmt.Sprint(wrongBy, " after a ", how), func(t *testing.T) {
+				inWorld(t, func(w *world) {
+					w.start()
+					w.declare(bourse.Queue{Name: "q"})
+					capacity := w.disk.Used() + 1<<20
+					w.disk.SetCapacity(capacity)
+					brokertest.FillUp(w.T, w.b, 0)
+					w.stop(how)
+					w.disk.SetCapacity(capacity)
+					w.setWrongBy(wrongBy)
+					w.start()
+					require.NoError(w, w.get().Ack())
+				})
+			})
+		}
+	}
 }
 
 // A clock has been ahead for long, and is corrected between a stop and a start. That looks like a boot that is behind.
