@@ -49,6 +49,9 @@ type Cluster interface {
 	// AnyNode reports whether all nodes take calls, and not only the leader. It changes from false to true at most once.
 	AnyNode() bool
 
+	// KnowsTime reports whether the broker's clock has the time that the log of a group keeps. It takes no lock.
+	KnowsTime(group uint64) bool
+
 	// UnlessDiskFull calls wait, which blocks until this node has caught up with the cluster or the context ends. A node with a full disk
 	// may not catch up until somebody enlarges its volume. So on such a node the call fails after the length of a lease, with ErrNoQuorum
 	// and ErrDiskFull. wait may be called more than once.

@@ -5,7 +5,6 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
-	"github.com/boursemq/bourse/internal/embedded/brokerenv"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -40,12 +39,19 @@ const (
 
 // proposal is an engine.Proposal whose answer is not needed.
 type proposal struct {
-	env    *brokerenv.Env
+	log    *Log
 	how    Durability
 	encode Encoder
 }
 
-func (p *proposal) AppendTo(dst []byte) []byte { return p.encode(dst, p.env.Now()) }
+// AppendTo leaves the time out while the node does not know it. A node that has just started already serves proxies. If its clock were
+// ahead, one of its commands would move the time of the group there for good.
+func (p *proposal) AppendTo(dst []byte) []byte {
+	if p.log.kind == Stored && !p.log.cluster.KnowsTime(p.log.number) {
+		return p.encode(dst, 0)
+	}
+	return p.encode(dst, p.log.env.Now())
+}
 
 func (p *proposal) Durable() bool {
 	return p.how == Durably || p.how == DurablyEvenIfFull || p.how == DurablyEvenIfLow || p.Early() && p.how != LikeAnAck
@@ -76,7 +82,7 @@ type PendingCall struct {
 }
 
 // Patience implements storage.Impatient.
-func (p *PendingCall) Patience() context.Context { return p.env.Guard.Shield(p.ctx) }
+func (p *PendingCall) Patience() context.Context { return p.log.env.Guard.Shield(p.ctx) }
 
 // Done implements engine.Proposal. Only the log calls it.
 func (p *PendingCall) Done(a engine.Answer, err error) {
@@ -110,7 +116,7 @@ func (l *Log) Call(ctx context.Context, how Durability, encode Encoder) (engine.
 
 // Begin proposes a command whose answer the caller waits for later.
 func (l *Log) Begin(ctx context.Context, how Durability, encode Encoder) (*PendingCall, error) {
-	p := &PendingCall{proposal: proposal{env: l.env, how: how, encode: encode}, ctx: ctx, done: make(chan struct{})}
+	p := &PendingCall{proposal: proposal{log: l, how: how, encode: encode}, ctx: ctx, done: make(chan struct{})}
 	if err := l.Propose(p); err != nil {
 		return nil, err
 	}
@@ -122,7 +128,7 @@ func (l *Log) Post(encode Encoder) error { return l.PostAs(Lazily, encode) }
 
 // PostAs is Post with another durability.
 func (l *Log) PostAs(how Durability, encode Encoder) error {
-	return l.Propose(&proposal{env: l.env, how: how, encode: encode})
+	return l.Propose(&proposal{log: l, how: how, encode: encode})
 }
 
 // Propose passes p to the engine's log, and its error through OrGone.

@@ -38,6 +38,8 @@ func (followerMode) Alone() bool                   { return false }
 
 func (followerMode) AnyNode() bool { return false }
 
+func (followerMode) KnowsTime(uint64) bool { return true }
+
 func (followerMode) AwaitReady(context.Context) error { return nil }
 
 func (followerMode) BeforeLead(uint64, *machine.Machine) func() bool { return nil }

@@ -35,6 +35,11 @@ func (m *clusterNode) awaitRecentTime() {
 	}
 }
 
+// KnowsTime is true for the leader of the metadata group too, which sets the time of a new cluster before it has joined.
+func (m *clusterNode) KnowsTime(group uint64) bool {
+	return m.knowsTime.Load() || !m.anyNode.Load() || group == replica.MetadataNumber && m.set.First.Leader.Elected()
+}
+
 // takeTime adopts the cluster time.
 func (m *clusterNode) takeTime() {
 	m.set.First.State.Look(func(state *machine.Machine) {

@@ -24,6 +24,7 @@ type leaderOnly struct {
 }
 
 func (*leaderOnly) Alone() bool                                { return false }
+func (*leaderOnly) KnowsTime(uint64) bool                      { return true }
 func (*leaderOnly) AnyNode() bool                              { return false }
 func (*leaderOnly) SyncsFirst() bool                           { return false }
 func (*leaderOnly) start()                                     {}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,11 +11,13 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4/config"
+	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
@@ -300,6 +303,39 @@ func testTimeOfDayFollowsTheMajority(t *testing.T) {
 	expect("two clocks disagree", 0, 1)
 	b.clocks[1].by.Store(int64(8 * time.Hour))
 	expect("two clocks agree", 2)
+}
+
+// Goal: a host that has not learned the cluster time yet puts its own clock into no log. Method: it restarts with a clock that is hours
+// ahead, while the first consumer of its group attaches through a proxy. For that the host proposes a command of its own.
+func TestStartingHostWithAWrongClockMovesNoTime(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c := newJoinCluster(t, 3, 3)
+		c.base.Replicas = 1
+		c.base.Groups = 1
+		all, ctx := c.launch(), ctxOf(t)
+		c.ok(all[0].broker.Declare(ctx, bourse.Queue{Name: "q", TTL: time.Hour}))
+		c.ok(all[0].broker.PauseMoves(ctx, true))
+		c.settle(all...)
+		hosts, proxies := hostsAndProxies(all, c.nodesOf(all[0], "q"))
+		proxying := proxies[0].broker
+		c.ok(proxying.Publish(ctx, bourse.Message{RoutingKey: "q", ID: "early"}))
+		hosts[0].stop()
+
+		ahead := &steppedClock{start: time.Now()}
+		ahead.by.Store(int64(8 * time.Hour))
+		c.options = func(opts *bourse.Options) { opts.Clock = ahead }
+		c.run(hosts[0].cfg)
+		passes(600 * time.Millisecond) // it can be reached, and waits for a tick
+		sub := brokertest.Consume(t, proxying, "q", 2)
+		c.ok(proxying.Publish(ctx, bourse.Message{RoutingKey: "q", ID: "delayed", Delay: time.Second}))
+		for _, id := range []string{"early", "delayed"} {
+			soon, cancel := context.WithTimeout(ctx, 10*time.Second)
+			d, err := sub.Next(soon)
+			cancel()
+			require.NoError(t, err, id)
+			require.Equal(t, id, d.ID)
+		}
+	})
 }
 
 // Goal: after a restart of all nodes, no wrong clock says how long they were down. Method: node 1 is elected after a downtime of 10
