@@ -56,8 +56,10 @@ func (c *session) own(names []string, brokerSession uint64) error {
 	if err != nil {
 		return backend.UnknownOutcome(err)
 	}
+	addedIn := c.brokerSession()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.addedIn = addedIn
 	if c.owned == nil {
 		c.owned = map[model.QueueID]string{}
 	}
@@ -93,7 +95,7 @@ func (c *session) lostOwned() bool {
 // deleteOwned deletes the exclusive queues of a session whose calls have ended.
 func (c *session) deleteOwned() {
 	c.mu.Lock()
-	owned := c.owned
+	owned, addedIn := c.owned, c.addedIn
 	c.owned = nil
 	c.mu.Unlock()
 	if len(owned) == 0 {
@@ -101,6 +103,9 @@ func (c *session) deleteOwned() {
 	}
 	c.exclusive <- struct{}{}
 	defer func() { <-c.exclusive }()
+	if c.brokerSession() != addedIn { // The queues end with that session. Without a quorum, each client in turn would wait in vain.
+		return
+	}
 	if err := c.deleteQueues(owned); err != nil && c.ctx.Err() == nil {
 		c.log.Warn("the exclusive queues of a client were not deleted, and stay until the broker closes", "client", c.who.ID, "err", err)
 	}
