@@ -28,6 +28,7 @@ func (p peerHandler) Describe(h *peers.Hello, to uint64) {
 	h.Leads = n.reporter.LedGroups()
 	h.Beats = n.groups.HeartbeatsFor(to)
 	h.Landmarks = n.identity.LandmarksFor(to)
+	h.Overfull = n.overfull.Queues()
 	h.Finished = n.jointStop.Finished()
 }
 

@@ -60,6 +60,7 @@ type Node struct {
 	shortages   *shortage.Watch
 	failure     *crash.Handler
 	clocks      *health.Clocks
+	overfull    health.Overfull
 	followers   *flowcontrol.Throttle
 	host        *rafthost.Host
 	features    *features.Negotiator

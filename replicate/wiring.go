@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/diskhealth"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/replicate/internal/bootstrap"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/compaction"
@@ -186,22 +187,23 @@ func (n *Node) wireGroups() {
 	n.groups = group.NewRegistry(group.Env{
 		NodeID: cfg.NodeID, Dir: cfg.Dir, Timing: cfg.timing(), Logger: cfg.Logger,
 		Host: n.hostWithSeams(), Cluster: n.cluster, Space: n.space, Proxies: n.proxies, Compaction: n.compaction, Stopper: n.stopper,
-		Peers:         n.peers,
-		Pacer:         n.pacer,
-		Events:        groupListener{n},
-		Inject:        func(all []pb.Message) { n.transport.Inject(n.space.DropUnstorable(all)) },
-		AdoptTable:    func(table *membership.Table) { n.tables.Adopt(table) },
-		Draining:      func() bool { return n.departure.IsDraining() },
-		AwaitOthers:   func(hurried func() bool) { n.jointStop.Await(hurried) },
-		OtherMembers:  func() error { return n.starter.OtherMembers() },
-		Corrupt:       func(err error) { n.starter.HandleCorruption(err) },
-		Exit:          n.failure.Fail,
-		Abandon:       n.failure.Abandon,
-		Disk:          n.disk,
-		Shortages:     n.shortages,
-		ReplicaConfig: cfg.seams.ReplicaConfig,
-		Applied:       cfg.seams.Applied,
-		KeptLogBytes:  cfg.seams.KeptLogBytes,
+		Peers:          n.peers,
+		Pacer:          n.pacer,
+		Events:         groupListener{n},
+		Inject:         func(all []pb.Message) { n.transport.Inject(n.space.DropUnstorable(all)) },
+		AdoptTable:     func(table *membership.Table) { n.tables.Adopt(table) },
+		Draining:       func() bool { return n.departure.IsDraining() },
+		AwaitOthers:    func(hurried func() bool) { n.jointStop.Await(hurried) },
+		ReportOverfull: func(queues []model.QueueID) { n.overfull.Set(queues, n.announce) },
+		OtherMembers:   func() error { return n.starter.OtherMembers() },
+		Corrupt:        func(err error) { n.starter.HandleCorruption(err) },
+		Exit:           n.failure.Fail,
+		Abandon:        n.failure.Abandon,
+		Disk:           n.disk,
+		Shortages:      n.shortages,
+		ReplicaConfig:  cfg.seams.ReplicaConfig,
+		Applied:        cfg.seams.Applied,
+		KeptLogBytes:   cfg.seams.KeptLogBytes,
 	})
 	n.transfers = transfer.New(transfer.Env{
 		Timing: cfg.timing(), Peers: n.peers, Followers: n.followers, Host: n.host, Space: n.space, Groups: n.groups,

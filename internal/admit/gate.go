@@ -27,7 +27,8 @@ type Gate struct {
 	maxCount     int64 // fixed, as maxBytes is
 	maxBytes     int64
 	memory       memoryLimit
-	waiterCount  atomic.Int64 // len(waiters), plus one if the gate is closed
+	overfull     overfull
+	waiterCount  atomic.Int64 // len(waiters), plus one if the gate is closed, and one while a queue is overfull elsewhere
 	atFullQueues atomic.Int64 // a Load: the publishes that wait at full queues
 	reserved     atomic.Int64 // a Load: the deferred publishes that were admitted, and have not reached their queue yet
 
@@ -141,6 +142,9 @@ type Request struct {
 
 // Await is Acquire for a publish whose queues are known. Where r does not wait, the error matches ErrWouldBlock and ErrMemoryFull.
 func (g *Gate) Await(ctx context.Context, r Request) error {
+	if err := g.awaitOtherNodes(ctx, &r); err != nil {
+		return err
+	}
 	return g.wait(ctx, &waiter{
 		bytes: r.Bytes, targets: r.Targets, noAllowance: r.NoAllowance, failFast: r.FailFast, yields: r.Yields,
 		admitted: make(chan error, 1),
@@ -251,6 +255,7 @@ func (g *Gate) Init(pending int, pendingBytes, memory int64) {
 	g.maxCount = int64(pending)
 	g.maxBytes = pendingBytes
 	g.memory.open(memory)
+	g.overfull.changes = make(chan struct{}, 1)
 }
 
 // admitWaiters admits waiters if there is room. It is called after room was made, and a waiter looks for room after it has queued up, so no

@@ -130,6 +130,7 @@ func (g *Gate) AddUsage(change model.MemoryUsage) {
 		g.memory.outcomes.Add(change.Outcomes)
 	}
 	g.reportToPool()
+	g.checkOverfull()
 	if change.Messages < 0 || change.Count < 0 || change.IDs < 0 || change.Done > change.IDs {
 		g.admitWaiters()
 	}
@@ -142,6 +143,7 @@ func (g *Gate) AddTransient(change int64) {
 	}
 	g.memory.bodies.Add(change)
 	g.reportToPool()
+	g.checkOverfull()
 	if change < 0 {
 		g.admitWaiters()
 	}

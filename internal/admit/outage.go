@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -82,6 +83,9 @@ func (g *Gate) Reclassify(id model.QueueID, from, to model.BacklogClass) {
 	g.countBacklogLocked(id, from, -1)
 	g.admitLocked()
 	g.mu.Unlock()
+	if g.overfull.here.Load() {
+		chans.Notify(g.overfull.changes)
+	}
 	if p := g.memory.pool.Load(); p != nil && to == model.BacklogFailing {
 		p.admitWaiters()
 	}

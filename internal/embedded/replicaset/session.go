@@ -3,6 +3,7 @@ package replicaset
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -39,6 +40,9 @@ func (m *clusterNode) run() {
 	m.node.Share()
 	m.cutOffs.goroutines.Go(m.cutOffs.run) // ends with Env.Running, like this function
 	defer m.cutOffs.goroutines.Wait()
+	var exchanging sync.WaitGroup
+	exchanging.Go(m.exchangeOverfull) // likewise
+	defer exchanging.Wait()
 	m.confirmRoutes(0) // so that the metadata group starts to count confirmations
 	m.resendKept()
 	for first := true; m.env.Running.Err() == nil; first = false {

@@ -22,6 +22,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/diskhealth"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/replicate/internal/bodystore"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/compaction"
@@ -85,6 +86,9 @@ type Env struct {
 
 	// AwaitOthers is disruption.JointStop.Await.
 	AwaitOthers func(hurried func() bool)
+
+	// ReportOverfull sets Hello.Overfull. It does not block.
+	ReportOverfull func([]model.QueueID)
 
 	// OtherMembers returns the error for a Config.Members that differs from the members that the cluster was formed with.
 	OtherMembers func() error

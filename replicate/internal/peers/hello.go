@@ -47,6 +47,8 @@ type Hello struct {
 
 	Landmarks []Landmark `json:",omitempty"`
 
+	Overfull []model.QueueID `json:",omitempty"` // its long queues, while it is at its memory limit
+
 	Finished bool `json:",omitempty"` // it is stopping, and has nothing more to commit; never set by an earlier release
 
 	Refusal *Refusal `json:",omitempty"` // in an answer: why the sender exchanges no Raft messages with the receiver

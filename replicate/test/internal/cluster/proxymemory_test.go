@@ -2,13 +2,18 @@ package cluster
 
 import (
 	"bytes"
+	"context"
+	"errors"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/outbound"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
@@ -64,4 +69,43 @@ func testProxiesBoundWhatTheyReadAhead(t *testing.T) {
 		c.ok(err)
 		require.True(t, bytes.Equal(body, got))
 	}
+}
+
+// Goal: the memory limit of a node holds, whichever node publishes. Method: a node that stores no queue fills one.
+func TestFullHostBlocksThePublishersOfOtherNodes(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c := newJoinCluster(t, 3, 3)
+		c.base.Replicas = 1
+		c.base.Groups = 1
+		c.memoryLimit = 8 << 20
+		all, ctx := c.launch(), ctxOf(t)
+		c.ok(all[0].broker.Declare(ctx, bourse.Queue{Name: "long", AtomicSet: "both"}, bourse.Queue{Name: "short", AtomicSet: "both"}))
+		c.ok(all[0].broker.PauseMoves(ctx, true))
+		c.settle(all...)
+		hosts, proxies := hostsAndProxies(all, c.nodesOf(all[0], "long"))
+		host, proxying := hosts[0].broker, proxies[0].broker
+		message := bourse.Message{RoutingKey: "long"}
+		batch := slices.Repeat([]bourse.Message{message}, 500)
+		for full := false; !full; {
+			soon, cancel := context.WithTimeout(ctx, 5*time.Second)
+			err := proxying.PublishBatch(soon, batch)
+			cancel()
+			full = errors.Is(err, bourse.ErrMemoryFull)
+			require.True(t, full || err == nil, err)
+			memory := inspect.Stats(t, host).Memory
+			require.LessOrEqual(t, memory.Used, memory.Limit)
+		}
+		require.True(t, inspect.Stats(t, host).Memory.Full)
+		_, err := proxying.TryPublish(ctx, message)
+		require.ErrorIs(t, err, bourse.ErrMemoryFull)
+		c.ok(proxying.Publish(ctx, bourse.Message{RoutingKey: "short"}))
+
+		blocked := make(chan error, 1)
+		go func() { blocked <- proxying.Publish(ctx, message) }() // ends with the purge
+		passes(time.Second)
+		require.Empty(t, blocked)
+		_, err = proxying.Purge(ctx, "long")
+		c.ok(err)
+		c.ok(<-blocked)
+	})
 }
