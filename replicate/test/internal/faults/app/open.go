@@ -183,7 +183,11 @@ func (a *app) serve() (err error) {
 		if err != nil {
 			return err
 		}
-		a.running.Go(func() { a.expect("Serve", serve(l)) })
+		a.running.Go(func() {
+			if err := serve(l); !errors.Is(err, net.ErrClosed) { // A kill in a bubble closes the port just before it ends the output.
+				a.expect("Serve", err)
+			}
+		})
 	}
 	return nil
 }
