@@ -120,7 +120,7 @@ func (c *Consumer) takeOverdue(now model.Instant) (cmd machine.Recall, next mode
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	next = model.Never
-	if c.recallIsDue && c.recallFrom != 0 { // A resync may have found that nothing is left to recall.
+	if c.recallIsDue && c.recallFrom != 0 {
 		next = now
 	}
 	c.recallIsDue = false

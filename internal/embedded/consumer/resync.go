@@ -66,19 +66,14 @@ func (s *Set) resyncConsumerLocked(c *Consumer, cs *consumerState, ahead, now mo
 	c.wake()
 }
 
-// keepOnly drops the buffered deliveries whose tags are not in unacked, since they were requeued.
+// keepOnly drops the buffered deliveries whose tags are not in unacked, since they were requeued. A recall goes on, because its
+// command may be yet to come.
 func (c *Consumer) keepOnly(unacked map[uint64]bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.buffer = slices.DeleteFunc(c.buffer[c.first:], func(d backend.Delivery) bool { return !unacked[d.Tag] })
 	c.first = 0
 	c.notify(backend.Withdrew)
-	for tag := range unacked {
-		if tag >= c.recallFrom {
-			return
-		}
-	}
-	c.recallFrom = 0 // the recalled deliveries are back in the queue
 }
 
 // endMissedHoldsLocked ends the holds on message groups that no handler will end, because c has missed the cancellation or the whole

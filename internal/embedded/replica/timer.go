@@ -2,7 +2,6 @@ package replica
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"time"
 
@@ -147,25 +146,31 @@ func (t *timer) expire(at model.Instant) {
 // recallInCluster proposes recalls, and repeats those whose effect does not arrive. A proxy that changes its host misses effects, and so
 // does a replica that gets a snapshot. Its consumer would then drop all further deliveries, since it takes them for recalled ones.
 func (t *timer) recallInCluster(at model.Instant, recalls []machine.Recall) {
-	again := func() {
+	// After an error, the recalls are repeated too.
+	_ = t.log.Post(func(dst []byte, now model.Instant) []byte { return machine.AppendRecalls(dst, max(now, at), recalls) })
+	t.checkRecallsLater(at, recalls)
+}
+
+// checkRecallsLater repeats a recall only after a later command was applied here. An effect that was merely late would let the consumer
+// take new deliveries, which the second recall would then requeue while the program has them.
+func (t *timer) checkRecallsLater(at model.Instant, recalls []machine.Recall) {
+	missed := func() []machine.Recall {
 		t.state.Lock()
-		missed := t.consumers.UnconfirmedRecallsLocked(recalls)
-		t.state.Unlock()
-		if len(missed) > 0 {
-			t.recallInCluster(at, missed)
+		defer t.state.Unlock()
+		return t.consumers.UnconfirmedRecallsLocked(recalls)
+	}
+	check := func() {
+		if _, err := t.log.Call(t.env.Running, commandlog.LazilyEvenIfFull, machine.AppendTick); err != nil {
+			t.checkRecallsLater(at, recalls)
+		} else if again := missed(); len(again) > 0 {
+			t.recallInCluster(at, again)
 		}
 	}
-	call, err := t.log.Begin(context.Background(), commandlog.Lazily, func(dst []byte, now model.Instant) []byte {
-		return machine.AppendRecalls(dst, max(now, at), recalls)
+	t.env.Clock.AfterFunc(proposeAgainAfter, func() {
+		if !t.env.Closing.Load() && len(missed()) > 0 {
+			go check() // ends with the answer, or with Env.Running
+		}
 	})
-	go func() { // ends with the answer, which comes at the latest when the log is closed
-		if err == nil {
-			<-call.Answered()
-		}
-		if !t.env.Closing.Load() {
-			t.env.Clock.AfterFunc(proposeAgainAfter, again)
-		}
-	}()
 }
 
 // tickLocked returns the command for the tick that is due at now. In a cluster it also checks the ack deadlines. After an outage the

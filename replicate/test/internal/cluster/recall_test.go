@@ -67,3 +67,36 @@ func TestDeliveryAfterAnOutageHasTimeLeft(t *testing.T) {
 		})
 	}
 }
+
+// A node with a full disk gives up waiting for its recall, which the others commit. A second recall would requeue the deliveries that the
+// first one has caused, while the program gets them.
+func TestRecallOfADegradedNodeIsNotRepeated(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		const deadline, messages = 90 * time.Second, 8
+		s := startOnDisks(t, largeDisk, largeDisk, smallDisk)
+		s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "jobs"}, bourse.Queue{Name: "q", AckDeadline: deadline}))
+		for range messages {
+			_, err := s.at(0).Enqueue(s.ctx, "q", bourse.Message{})
+			s.ok(err)
+		}
+		sub, err := s.at(2).Subscribe(s.ctx, "q", bourse.SubscribeOptions{Prefetch: messages})
+		s.ok(err)
+		acked := map[string]bool{}
+		take := func() {
+			d, err := sub.Next(ctxOf(t))
+			s.ok(err)
+			require.False(t, acked[d.ID], "an acked message has come back")
+			acked[d.ID] = true
+			s.ok(d.AckSync(ctxOf(t)))
+		}
+		take()
+		take()
+		passes(deadline*2/3 - time.Second)
+		s.degrade(2, "jobs")
+		passes(13 * time.Second) // a lease, and the pause before a repeat
+		s.disks[2].capacity.Store(largeDisk)
+		for range messages - 2 {
+			take()
+		}
+	})
+}
