@@ -121,7 +121,7 @@ func (r *run) replaceAll() {
 	var slowest time.Duration
 	for _, e := range r.observer.events()[first:] {
 		switch {
-		case e.Kind == history.CallFailed && !strings.Contains(e.Text, bourse.ErrClosed.Error()): // that is at the node which leaves
+		case e.Kind == history.CallFailed && !strings.HasSuffix(e.Text, ": closed"): // that is ErrClosed, at the node which leaves
 			r.failf("a call has failed: %v", e)
 		case e.Kind == history.Tried:
 			tried[e.Name] = e.At
