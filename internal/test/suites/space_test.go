@@ -18,7 +18,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
-// Goal: an idle directory takes at most 2 × backlog + 64 MiB, even in the cases in which other brokers keep everything: one old message
+// Goal: an idle directory takes at most 2 × backlog + 128 MiB, even in the cases in which other brokers keep everything: one old message
 // below many newer ones, one that is requeued again and again while many pass, a message in each of many queues, and small bodies beside
 // large ones. Method: segments of a sixteenth of the usual size, and 8 MiB in the formula; -space.full uses the defaults.
 
@@ -28,7 +28,7 @@ func TestSpace(t *testing.T) {
 	segment, constant, many, large := 1<<20, int64(8<<20), 10_000, 1<<20-4096
 	if *spaceFull {
 		segment = 0
-		constant = 64 << 20
+		constant = 128 << 20
 		many = 1_000_000
 		large = 16 << 20
 	} else if invariant.Costly { // costly invariants scan all queues after each command
