@@ -136,8 +136,9 @@ func (r *run) measureJoin() {
 func (r *run) joinAndBackUp(empty *member) {
 	r.phase(fmt.Sprintf("a new node joins, and gets %d messages under load", r.Size), func() { r.comeBack(empty) })
 	r.phase("it becomes a voter", func() {
-		r.untilEach([]*member{empty}, "it votes", time.Hour, func(s *app.Status) bool {
-			return s.Ready && slices.Contains(s.Inside.Groups[0].Voters, s.Node)
+		// Ready is no sign of that: a new node is not ready while a voter has called HandOver, and so is about to stop.
+		r.untilEach([]*member{empty}, "it votes", 10*time.Minute, func(s *app.Status) bool {
+			return slices.Contains(s.Inside.Groups[0].Voters, s.Node)
 		})
 	})
 	r.phase("the second node writes a backup under load", func() { r.ask(r.members[1], app.Backup, 0) })
