@@ -23,7 +23,7 @@ var opened = sync.OnceValues(func() (*Bench, error) {
 	if err != nil {
 		return nil, err
 	}
-	b, err := Open(Config{Dir: dir})
+	b, err := Open(Config{Dir: dir, Duration: 500 * time.Millisecond}) // which sizes the files: a part takes a third of a second
 	if err != nil {
 		return nil, err
 	}
