@@ -80,7 +80,8 @@ func (t *timer) resetLocked() {
 	t.watchingWall = t.watchesWallLocked()
 	if t.watchingWall {
 		t.wallChecked = cmp.Or(t.wallChecked, t.env.Now())
-		at = min(cmp.Or(at, model.Never), t.wallChecked+model.Instant(wallClockCheckInterval))
+		check := max(t.wallChecked+model.Instant(wallClockCheckInterval), 1) // a clock that has lost its time may start at 0, which is "never"
+		at = min(cmp.Or(at, model.Never), check)
 	}
 	if recall, ok := t.consumers.NextRecallLocked(); ok && (at == 0 || recall < at) {
 		at = recall

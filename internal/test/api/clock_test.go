@@ -228,7 +228,6 @@ func (c *farClock) Now() time.Time {
 
 // A clock may show any year, while a broker is open or when it is opened. All timers resume once the clock is correct again.
 func TestClockFarOff(t *testing.T) {
-	testenv.OnlyLong(t)
 	clock := &farClock{wallClock: newWallClock()}
 	opts := bourse.Options{Dir: t.TempDir(), Clock: clock, ScheduleWait: bourse.NoWait}
 	b := open(t, opts, bourse.Queue{Name: "delay"}, bourse.Queue{Name: "cron"},
