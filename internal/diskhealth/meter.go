@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"time"
+	"weak"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
@@ -148,10 +149,17 @@ func (m *Meter) SetSlow(cause string) {
 	m.updateLocked()
 }
 
+// startTimerLocked sets the timer. That may outlast the log, and must not keep the log and its broker in memory.
 func (m *Meter) startTimerLocked() {
-	if m.timer == nil {
-		m.timer = time.AfterFunc(tick, m.onTick)
+	if m.timer != nil {
+		return
 	}
+	meter := weak.Make(m)
+	m.timer = time.AfterFunc(tick, func() {
+		if m := meter.Value(); m != nil {
+			m.onTick()
+		}
+	})
 }
 
 func (m *Meter) onTick() {

@@ -2,10 +2,12 @@ package diskhealth
 
 import (
 	"errors"
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"github.com/stretchr/testify/require"
 
@@ -95,5 +97,16 @@ func TestLoadIsNoSlowness(t *testing.T) {
 		require.Equal(t, time.Nanosecond, fsyncs(recentFsyncs, 4<<20, 50*time.Millisecond), "large batches")
 		require.Equal(t, time.Nanosecond, fsyncs(ignoredStalls, 0, time.Second), "a few stalls")
 		require.Equal(t, 100*time.Millisecond, fsyncs(3, 0, time.Second), "frequent stalls")
+	})
+}
+
+// A meter refers to its log, and so to the whole broker. Its last timer must not keep them in memory after Close.
+func TestTimerDoesNotKeepTheMeter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := New(nil)
+		m.Begin().End(0)
+		meter := weak.Make(m)
+		runtime.GC()
+		require.Nil(t, meter.Value())
 	})
 }
