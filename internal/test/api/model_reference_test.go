@@ -93,6 +93,7 @@ type refEntry struct {
 	ttl                  time.Duration
 	start                time.Time // from when ttl counts
 	freed                bool      // while it rests it is not at work in its group
+	crashed              bool      // it was unacked in a crash
 }
 
 type refDelivery struct {
@@ -416,6 +417,7 @@ func (r *reference) giveBack(c *refConsumer, failed bool) {
 		case l.consumer != c:
 		case failed:
 			c.q.back(l)
+			l.crashed = true
 			r.fail(c.q, l.refEntry, 0)
 		default:
 			c.q.back(l)
@@ -758,6 +760,13 @@ func (r *reference) stats() (all []bourse.QueueStats) {
 	}
 	slices.SortFunc(all, func(a, b bourse.QueueStats) int { return strings.Compare(a.Name, b.Name) })
 	return all
+}
+
+// crashMakesSuspects reports whether an unacked message has been through a crash before.
+func (r *reference) crashMakesSuspects() bool {
+	return slices.ContainsFunc(r.queues, func(q *refQueue) bool {
+		return slices.ContainsFunc(q.deliveries, func(l *refDelivery) bool { return l.crashed })
+	})
 }
 
 func (r *reference) hasUnacked() bool {

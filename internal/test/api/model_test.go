@@ -587,7 +587,12 @@ func (s *sequence) restart() {
 	s.reopened(false)
 }
 
+// crash makes no suspects, since their waits are a hash that the reference would have to share. semantics_crashes_test.go has them.
 func (s *sequence) crash() {
+	if s.ref.crashMakesSuspects() {
+		s.restart()
+		return
+	}
 	fs := crashed(s.fs)
 	require.NoError(s.t, s.b.Close()) // the old broker keeps running, on a file system that is no longer used
 	s.closed()
