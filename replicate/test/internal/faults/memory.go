@@ -119,7 +119,7 @@ func (r *run) measureCatchUp() {
 	r.ask(first, app.HandOver, 0) // proposals that a leader gets one by one make it send to a lagging follower most often
 	r.ask(first, app.Cycle, fullSpeed)
 	r.phase("two nodes work", func() { r.wait(10 * time.Second) })
-	r.joinAndBackUp(last)
+	r.joinAndBackUp(last, false) // a new node is not ready while a voter has called HandOver, and so is about to stop
 }
 
 // measureJoin lets a new node join beside the whole backlog, under a steady load that leaves the CPUs room.
@@ -130,15 +130,14 @@ func (r *run) measureJoin() {
 	r.empty(last)
 	r.phase(fmt.Sprintf("two nodes store %d messages", r.Size), func() { r.ask(first, app.Store, r.Size) })
 	r.ask(first, app.Cycle, rate)
-	r.joinAndBackUp(last)
+	r.joinAndBackUp(last, true)
 }
 
-func (r *run) joinAndBackUp(empty *member) {
+func (r *run) joinAndBackUp(empty *member, becomesReady bool) {
 	r.phase(fmt.Sprintf("a new node joins, and gets %d messages under load", r.Size), func() { r.comeBack(empty) })
 	r.phase("it becomes a voter", func() {
-		// Ready is no sign of that: a new node is not ready while a voter has called HandOver, and so is about to stop.
 		r.untilEach([]*member{empty}, "it votes", 10*time.Minute, func(s *app.Status) bool {
-			return slices.Contains(s.Inside.Groups[0].Voters, s.Node)
+			return (s.Ready || !becomesReady) && slices.Contains(s.Inside.Groups[0].Voters, s.Node)
 		})
 	})
 	r.phase("the second node writes a backup under load", func() { r.ask(r.members[1], app.Backup, 0) })
