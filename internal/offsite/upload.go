@@ -74,6 +74,7 @@ func (u *Uploader) openRun(ctx context.Context, c client) error {
 
 	// The note comes first. In the other order a crash would leave a link of a run that the directory does not know.
 	n.addRun(u.run)
+	n.Shared = max(n.Shared, l.End.Next) // After a restore from an earlier link, this one ends beyond what the directory had shared.
 	if err := u.saveNote(); err != nil {
 		return err
 	}

@@ -16,6 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/offsite"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/buckettest"
 	"github.com/boursemq/bourse/storage"
 )
@@ -295,6 +297,45 @@ func TestStaleDirectoryFindsOutLate(t *testing.T) {
 		h.bucket = buckettest.New()
 		require.Equal(t, []string{"a", "b", "d"}, h.start().jobs())
 	})
+}
+
+// The chain ends in the middle of a base, so a restored directory is behind its last link. The link that opens a run then ends after
+// records that were written without the bucket, and the directory must know it as its own even if it never hears the answer.
+func TestRestoredDirectoryKnowsItsUnansweredLink(t *testing.T) {
+	for name, written := range map[string]int{"behind the chain": 0, "ahead of the chain": 12 * int(small.HeldBytes)} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, false, func(t *testing.T, h *host) {
+				h.start("a").catchUp()
+				h.bucket.SetRule(down)
+				h.churn(4 * int(small.HeldBytes))
+				h.bucket.SetRule(only(buckettest.Create, bases, buckettest.Fate{Fault: buckettest.Fails}))
+				elapse(time.Minute)
+				require.False(t, newestLink(t, h.bucket.Store).Restorable)
+				h.cutPower()
+				h.disk = new(storage.MemFS)
+				require.NoError(t, h.restore(latest))
+
+				h.bucket.SetRule(down)
+				brokertest.Drain(t, h.start("b").Broker, "hot")
+				h.churn(written)
+				h.cutPower()
+
+				opening := offsite.LinkName(newestLink(t, h.bucket.Store).Number + 2) // It follows the claim.
+				h.bucket.SetRule(func(r buckettest.Request) buckettest.Fate {
+					if !r.Is(buckettest.Create, opening) {
+						return buckettest.Fate{}
+					}
+					h.bucket.SetRule(down)
+					return buckettest.Fate{Fault: buckettest.AnswerLost}
+				})
+				h.start("c").cutPower()
+				require.Equal(t, opening, h.bucket.Names(links)[0])
+
+				h.start().catchUp()
+				require.Equal(t, []string{"a", "b", "c"}, h.backedUp())
+			})
+		})
+	}
 }
 
 func TestStoreIgnoresConditionalWrites(t *testing.T) {
