@@ -5,6 +5,7 @@ package faults
 // The faults of disks, and the memory limit.
 
 import (
+	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
@@ -118,7 +119,8 @@ func (r *run) fillMemory() {
 	r.withoutChurn(func() {
 		r.current.stats = r.survey(r.brokers()[0])
 		m := r.brokers()[0]
-		if hosts := r.nodes(r.queueStats(app.Backlog).Nodes...); len(hosts) > 0 {
+		hosts := r.nodes(r.queueStats(app.Backlog).Nodes...)
+		if len(hosts) > 0 {
 			m = pick(r, hosts...)
 		} else if r.setUp.role == app.Shared {
 			m = r.owner()
@@ -126,8 +128,9 @@ func (r *run) fillMemory() {
 		r.current.victims = []*member{m}
 		reply := r.call(m, app.Order{Verb: app.Fill, Count: 50_000, Bytes: 16})
 		r.sayf("%v has stored %d small messages: %s", m, reply.Count, reply.Err)
-		if !r.survey(m).Memory.Full {
-			r.failf("%d messages have not filled the memory of %v: %s", reply.Count, m, reply.Err)
+		isFull := func(host *member) bool { return r.survey(host).Memory.Full }
+		if !isFull(m) && !slices.ContainsFunc(hosts, isFull) { // The first host that is full blocks the publishers of all.
+			r.failf("%d messages have filled the memory of neither %v nor another host: %s", reply.Count, m, reply.Err)
 		}
 		if r.has(clients | flows) {
 			r.succeed(r.anyClient(), app.Order{Verb: app.BlockStarts})
