@@ -258,7 +258,7 @@ func (q *Queue) HistorySize() (finished, attempts int64) {
 // HistoryRefs yields, for each job with a history, the command that would erase it, and its references. The iterator needs no lock.
 func (q *Queue) HistoryRefs() iter.Seq2[HistoryChange, []engine.Ref] {
 	id, attempts := q.Def.ID, q.records.Attempts()
-	blocks, _ := q.archive.finished.Before(math.MaxInt64, 0, math.MaxInt)
+	blocks, _ := q.archive.finished.Newest(math.MaxInt, func(model.Instant, uint64) bool { return true })
 	return func(yield func(HistoryChange, []engine.Ref) bool) {
 		for number, x := range attempts.All {
 			var refs []engine.Ref

@@ -3,7 +3,6 @@ package replica
 import (
 	"cmp"
 	"context"
-	"math"
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
@@ -210,9 +209,9 @@ func (s *jobScan) scanHistory(ctx context.Context) error {
 			serials = append(serials, serial)
 		}
 		for i := len(jobs) - 1; i >= 0; i-- {
-			p := backend.JobPosition{At: jobs[i].At + s.offset, Queue: s.Finished, Serial: serials[i]}
+			p := s.positionOf(jobs[i].At, serials[i])
 			switch {
-			case p.Compare(s.Before) >= 0:
+			case !s.isUnread(jobs[i].At, serials[i]):
 			case jobs[i].At <= expired || p.At < s.Filter.Since:
 				return nil
 			case s.isFull(ctx):
@@ -225,24 +224,31 @@ func (s *jobScan) scanHistory(ctx context.Context) error {
 		}
 		s.found.Scanned++
 	}
-	if at, serial := blocks[0].Start(); more {
-		s.found.Before = backend.JobPosition{At: at + s.offset, Queue: s.Finished, Serial: serial}
+	if more {
+		s.found.Before = s.positionOf(blocks[0].Start())
 	}
 	return nil
 }
 
+func (s *jobScan) positionOf(at model.Instant, serial uint64) backend.JobPosition {
+	return backend.JobPosition{At: at + s.offset, Queue: s.Finished, Serial: serial}
+}
+
+// isUnread reports whether a finished job is older than the place where the search goes on. Within one history only the serial counts,
+// because a correction of the wall clock since the previous page has moved the times of all jobs.
+func (s *jobScan) isUnread(at model.Instant, serial uint64) bool {
+	if s.Before.Queue == s.Finished {
+		return serial < s.Before.Serial
+	}
+	return s.positionOf(at, serial).Compare(s.Before) < 0
+}
+
 func (s *jobScan) nextBlocks() (blocks []history.Block, more bool, expired model.Instant, _ error) {
 	const most = 64
-	serial := s.Before.Serial
-	if s.Before.Queue < s.Finished {
-		serial = 0
-	} else if s.Before.Queue > s.Finished {
-		serial = math.MaxUint64
-	}
 	err := s.look(s.Finished, func(q *machine.Queue, now model.Instant) {
 		var list *history.List
 		list, expired = q.History(now)
-		blocks, more = list.Before(s.Before.At-s.offset, serial, most)
+		blocks, more = list.Newest(most, s.isUnread)
 	})
 	return blocks, more, expired, err
 }

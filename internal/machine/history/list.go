@@ -215,12 +215,9 @@ func (l *List) Shift(by model.Instant) {
 	}
 }
 
-// Before returns copies of the newest n blocks whose Start precedes a time and a serial, oldest first. more says that there are older ones.
-func (l *List) Before(at model.Instant, serial uint64, n int) (_ []Block, more bool) {
-	end := sort.Search(len(l.blocks), func(i int) bool {
-		b := &l.blocks[i]
-		return b.at > at || b.at == at && b.first >= serial
-	})
+// Newest returns copies of the newest n blocks whose Start is old enough, oldest first. more says that there are older ones.
+func (l *List) Newest(n int, oldEnough func(at model.Instant, serial uint64) bool) (_ []Block, more bool) {
+	end := sort.Search(len(l.blocks), func(i int) bool { return !oldEnough(l.blocks[i].Start()) })
 	return slices.Clone(l.blocks[max(end-n, 0):end]), end > n
 }
 

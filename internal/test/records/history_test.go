@@ -196,6 +196,30 @@ func TestHistoriesAreMergedByTime(t *testing.T) {
 	}, bourse.JobQueue("a"), bourse.JobQueue("b"))
 }
 
+// Each new leader of a queue may correct the time of day a little, also between the requests of one call.
+func TestASearchGoesOnWhereItWasAfterTheClockIsSet(t *testing.T) {
+	for _, by := range []time.Duration{50 * time.Millisecond, time.Hour, -time.Hour} {
+		clock := bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
+		run(t, bourse.Options{Clock: clock}, func(h *host) {
+			h.finish("q", 600, 0) // several blocks
+			want := h.done()
+			var got []string
+			for q := (bourse.JobQuery{Limit: 100}); len(got) < len(want); {
+				page, err := h.Jobs(h.ctx, q)
+				h.ok(err)
+				require.NotEmpty(h, page.Jobs, "after %d jobs, with the clock set by %v", len(got), by)
+				for _, j := range page.Jobs {
+					got = append(got, j.ID)
+				}
+				q.After = page.Next
+				clock.Set(clock.Now().Add(by))
+				h.ok(h.take("other", "", "").Ack()) // a command tells the machine the time of day
+			}
+			require.Equal(h, want, got, "with the clock set by %v", by)
+		}, bourse.JobQueue("q"), bourse.Queue{Name: "other"})
+	}
+}
+
 func TestAnEndlessJobKeepsItsFirstAndLatestAttempts(t *testing.T) {
 	run(t, bourse.Options{}, func(h *host) {
 		h.work(bourse.WorkOptions{}, func(_ context.Context, d *bourse.Delivery) error {

@@ -82,7 +82,7 @@ func (r *recordReader) compare(ctx context.Context, want *bourse.JobRecord) erro
 		return err
 	}
 	if len(page.Jobs) == 0 {
-		r.app.wrongf("%s: %s", RecordGone, want.ID)
+		r.app.wrongf("%s: a search for %s has returned %+v", RecordGone, want.ID, page)
 		return nil
 	}
 	got := page.Jobs[0]
