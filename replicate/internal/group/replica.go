@@ -119,15 +119,31 @@ func (l *Log) StopReplica(ctx context.Context) error {
 // RemoveReplicaData deletes the data of a replica after StopReplica.
 func (l *Log) RemoveReplicaData(ctx context.Context, id uint64) error {
 	for {
-		err := l.env.Host.NodeHost().RemoveData(l.groupID, id)
-		if !errors.Is(err, dragonboat.ErrShardNotStopped) {
+		err := l.groups.RemoveData(l.groupID, id)
+		pause := l.env.Timing.RTT / 5
+		switch {
+		case shortage.Is(err) && l.IsClosing():
+			return bourse.ErrClosed // the next start deletes it
+		case shortage.Is(err):
+			pause = l.env.Timing.Election()
+		case !errors.Is(err, dragonboat.ErrShardNotStopped):
 			l.env.Logger.Debug("a replica was deleted", "shard", l.groupID)
 			return err
 		}
-		if err := l.env.Stopper.SleepContext(ctx, l.env.Timing.RTT/5); err != nil {
+		if err := l.env.Stopper.SleepContext(ctx, pause); err != nil {
 			return err
 		}
 	}
+}
+
+// RemoveData deletes the data of a stopped replica. It returns a lack of file descriptors or inodes as an error, because Dragonboat would
+// wait for its end under a lock that all its replicas need. A full disk does not put it off, since the deletion frees space.
+func (r *Registry) RemoveData(groupID, replica uint64) error {
+	err := r.env.Shortages.Check()
+	if shortage.OfDescriptors(err) || err != nil && !r.env.Space.State().Full {
+		return err
+	}
+	return r.env.Host.NodeHost().RemoveData(groupID, replica)
 }
 
 // dropReplica turns a log into a proxy. Its machine is emptied, and gets no more entries.

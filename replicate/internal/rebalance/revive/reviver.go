@@ -190,7 +190,7 @@ func (r *Reviver) advance(ctx context.Context, s *survivorState, g *layout.Group
 	case !r.env.Host.Running():
 		return false
 	case !g.IsReviving():
-		if r.env.Groups.StoredReplicaID(g.ID) == old.Replica || r.env.Host.NodeHost().RemoveData(g.ID, old.Replica) != nil {
+		if r.env.Groups.StoredReplicaID(g.ID) == old.Replica || r.env.Groups.RemoveData(g.ID, old.Replica) != nil {
 			return false
 		}
 		s.cleaned[g.ID] = g.Incarnation()
