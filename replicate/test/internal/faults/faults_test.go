@@ -9,6 +9,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -56,6 +57,28 @@ type totals struct {
 	cpu                                     time.Duration
 }
 
+// brokerLimit limits the real brokers of runs that go side by side. The load follows real time, so brokers that starve never catch up.
+type brokerLimit struct {
+	taking sync.Mutex // two runs that have each taken a part would wait for each other
+	taken  chan struct{}
+}
+
+var realBrokers = brokerLimit{taken: make(chan struct{}, 5*runtime.NumCPU())}
+
+func (l *brokerLimit) take(brokers int) (release func()) {
+	brokers = min(brokers, cap(l.taken))
+	l.taking.Lock()
+	defer l.taking.Unlock()
+	for range brokers {
+		l.taken <- struct{}{}
+	}
+	return func() {
+		for range brokers {
+			<-l.taken
+		}
+	}
+}
+
 // perform carries out the runs side by side, each as a subtest. The totals are complete when the cleanups of t run.
 func perform(t *testing.T, specs ...spec) *totals {
 	sum := &totals{kinds: map[string]int{}}
@@ -66,6 +89,10 @@ func perform(t *testing.T, specs ...spec) *totals {
 	for _, s := range specs {
 		t.Run(fmt.Sprint(s.SetUp, "-", s.Seed), func(t *testing.T) {
 			t.Parallel()
+			setUp, _ := findSetUp(s.SetUp)
+			if s.Real {
+				defer realBrokers.take(setUp.brokers)()
+			}
 			t.Logf("%s%q", s.Scenario, s.Kinds)
 			o := mustPass(t, s)
 			sum.mu.Lock()
@@ -78,7 +105,7 @@ func perform(t *testing.T, specs ...spec) *totals {
 			for kind, n := range o.Faults {
 				sum.kinds[kind] += n
 			}
-			if setUp, _ := findSetUp(s.SetUp); setUp.traits.has(cluster) {
+			if setUp.traits.has(cluster) {
 				sum.clusterFaults += o.faults()
 			}
 		})
