@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -72,6 +73,8 @@ type RealProcess struct {
 	orders chan app.Order
 	exit   app.Exit // set before ended is closed
 	ended  chan struct{}
+
+	exiting atomic.Bool // it has reported its exit, or was sent a fatal signal
 }
 
 // Start implements World.
@@ -136,6 +139,7 @@ func (p *RealProcess) read(stdout io.Reader, emit func(app.Output)) {
 		must(json.Unmarshal(text, &l))
 		if l.Exit != nil {
 			p.exit = *l.Exit
+			p.exiting.Store(true)
 		} else {
 			emit(l.Output)
 		}
@@ -167,6 +171,7 @@ func (p *RealProcess) Quit() { p.end(syscall.SIGQUIT) }
 
 func (p *RealProcess) end(signal syscall.Signal) {
 	p.signal(signal)
+	p.exiting.Store(true)
 	p.Resume()
 	<-p.ended
 }

@@ -41,8 +41,9 @@ func (w *Namespaces) Sicken(process Process, s Sickness) (cure func()) {
 }
 
 // awaitExit returns when a process has called exit. It cannot be reaped while strace holds one of its threads, so it may not have ended.
+// If that is its main thread, it does not even look like a zombie.
 func awaitExit(p *RealProcess) {
-	for {
+	for !p.exiting.Load() {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.cmd.Process.Pid))
 		if err != nil || strings.Contains(string(stat), ") Z ") {
 			return
