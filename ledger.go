@@ -382,7 +382,7 @@ func (d *Delivery) SaveProgress(ctx context.Context, p Progress) error {
 }
 
 // Progress returns what this or an earlier attempt has last saved with SaveProgress, or the zero value. The caller owns the checkpoint.
-// Through package remote it takes a round trip. Errors: those of Ack if the delivery has ended, or ctx.Err().
+// Through package remote it takes a round trip. Errors: those of Ack if the delivery has ended, ErrStorage or ctx.Err().
 func (d *Delivery) Progress(ctx context.Context) (Progress, error) {
 	var p model.Progress
 	err := d.unacked.Check()

@@ -10,7 +10,6 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
-	"github.com/boursemq/bourse/storage"
 )
 
 // ErrValueLost means that a handle has no place in the log.
@@ -46,7 +45,7 @@ func (v *Values) command(span model.Span) (*command, error) {
 		return v.last, nil
 	}
 	bytes, err := v.Reader.Log.Read(span.Ref, 0, nil)
-	if _, corrupt := errors.AsType[*storage.CorruptError](err); corrupt && !errors.Is(err, engine.ErrStorage) {
+	if err != nil && !errors.Is(err, engine.ErrStorage) {
 		err = errtext.Errorf("%w: %w", engine.ErrStorage, err)
 	}
 	if err != nil {

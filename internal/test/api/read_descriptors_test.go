@@ -111,3 +111,28 @@ func TestDurableJobWaitsForDescriptors(t *testing.T) {
 		})
 	}
 }
+
+// A long progress is not in memory. Replay, among others, tells an unreadable message from a failed call by this error.
+func TestUnreadableValueIsAStorageError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var refuse atomic.Bool
+		b := segmentEach(t, refusingOpens(new(storage.MemFS), refuse.Load))
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "saving"}))
+		send(t, b, "saving", "job")
+		d, err := b.Get(ctx, "saving")
+		require.NoError(t, err)
+		require.NoError(t, d.SaveProgress(ctx, bourse.Progress{Checkpoint: []byte(strings.Repeat("v", 3000))}))
+		sendSegments(t, b)
+		for _, err := range b.Browse(ctx, "jobs", bourse.BrowseOptions{}) {
+			require.NoError(t, err)
+		}
+		refuse.Store(true)
+		_, err = d.Progress(ctx)
+		require.ErrorIs(t, err, storage.ErrNoDescriptor)
+		require.ErrorIs(t, err, bourse.ErrStorage)
+		refuse.Store(false)
+		_, err = d.Progress(ctx)
+		require.NoError(t, err)
+		require.NoError(t, b.Close())
+	})
+}
