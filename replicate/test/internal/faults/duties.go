@@ -185,10 +185,11 @@ func (d *duties) groupsOf(queues []string) []uint64 {
 	return ids
 }
 
-// mustBeReady excuses a node in a chain unless it must serve every queue, since its replicas of the others rightly fall behind.
+// mustBeReady excuses a node in a chain unless it must serve every queue, since its replicas of the others rightly fall behind. The
+// connections of a lingering leader make a chain too.
 func (d *duties) mustBeReady(m *member) bool {
 	n := d.reach()
-	if !n.chained() {
+	if !n.chained() && !n.has(dropsJumbo) {
 		return d.mustServe(m)
 	}
 	return every(slices.Collect(maps.Keys(d.groups)), func(id uint64) bool { return d.mustUse(m, metadataGroup, id) })

@@ -103,7 +103,11 @@ func (r *run) heal() {
 
 // awaitConsumed waits until consumers have taken what was confirmed before a moment.
 func (r *run) awaitConsumed(before time.Time) {
-	if !r.withinAfterSuspects(r.limit(serveLimit), func() bool { return r.observer.firstOpen(before) == "" }) {
+	limit := serveLimit
+	if r.churns && len(r.clients()) > 0 { // moves change leaders every few seconds, so a lost client may get all its renewals
+		limit = maxRenewals*lease + requeueLimit
+	}
+	if !r.withinAfterSuspects(r.limit(limit), func() bool { return r.observer.firstOpen(before) == "" }) {
 		r.failf("I1 or I21: %s was confirmed, and has reached no consumer", r.observer.firstOpen(before))
 	}
 }

@@ -94,9 +94,10 @@ func (n reach) reaches(a *member, others ...*member) bool {
 }
 
 // losesLarge reports whether some route between the nodes drops packets for their size.
-func (n reach) losesLarge() bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(n.broken)), func(d defect) bool { return d == dropsLarge || d == dropsJumbo })
-}
+func (n reach) losesLarge() bool { return n.has(dropsLarge) || n.has(dropsJumbo) }
+
+// has reports whether some route has a defect.
+func (n reach) has(d defect) bool { return slices.Contains(slices.Collect(maps.Values(n.broken)), d) }
 
 func (n reach) reachesMajority(a *member, voters []*member) bool {
 	return 2*len(filter(voters, func(b *member) bool { return n.reaches(a, b) })) > len(voters)

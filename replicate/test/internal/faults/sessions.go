@@ -19,6 +19,8 @@ const (
 	trustPeriod = lease * 3 / 4
 	// requeueLimit is how soon the jobs of a lost client must run elsewhere. A server checks the lease twice.
 	requeueLimit = lease * 5 / 4
+	// maxRenewals is how many restarts or elections start the lease of a lost client anew.
+	maxRenewals = 3
 	// longestOutage leaves a server the time to start within half a lease.
 	longestOutage = lease/2 - 500*time.Millisecond
 	// shortestTokenLife lets no token expire before the lease of a client that has just been cut off.
@@ -210,7 +212,6 @@ func (r *run) jobsAt(m *member, at time.Time) (jobs []string) {
 // lastRenewal returns when the brokers, which were ready at some time, have last started the lease of a lost client anew. In a cluster, the
 // first elections of a queue's leader do that too.
 func (r *run) lastRenewal(ready time.Time) time.Time {
-	const maxRenewals = 3
 	last, renewals := ready, 0
 	group := fmt.Sprint(r.queueStats(app.TimedQueue).Shard, "/")
 	for _, e := range r.observer.events()[r.current.events:] {
