@@ -174,6 +174,9 @@ func (r *Run) submitAll(ctx context.Context, b *bourse.Broker, part, parts int) 
 
 // impossible reports whether err is one that no crash and no failover explains.
 func impossible(err error) bool {
+	if errors.Is(err, bourse.ErrStorage) && strings.Contains(err.Error(), "the node has failed") { // the program is about to restart
+		return false
+	}
 	return errors.Is(err, bourse.ErrInvalid) && !errors.Is(err, bourse.ErrOldMember) || errors.Is(err, bourse.ErrNotFound) ||
 		errors.Is(err, bourse.ErrQueueGone) || errors.Is(err, bourse.ErrStorage) || errors.Is(err, bourse.ErrTooMany)
 }

@@ -113,6 +113,8 @@ func (r *run) noteEnd(m *member, exit app.Exit) {
 		r.noteAbsence(m, history.Absent, string(exit.Reason))
 	case !reached(m) || !r.hasQuorum(r.current.absences.voters, reached):
 		a.left = m.process
+	case exit.Text != "" && r.has(placed): // a queue's own group may lack the quorum, and its replicas may have moved
+		a.left = m.process
 	}
 }
 
