@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/durable"
+	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
@@ -22,6 +23,9 @@ import (
 // With fewer jobs, the 130 KB that the purge itself leaves on the heap would distort the last comparison.
 func TestAMillionSuspendedJobs(t *testing.T) {
 	const million, defaultLimit = 1_000_000, 512 << 20
+	if invariant.Costly {
+		t.Skip("the assertions decode 100 journals for each of millions of commands")
+	}
 	n, ctx, dir := testenv.Size(20_000, million), t.Context(), t.TempDir()
 	b := brokertest.Open(t, bourse.Options{Dir: dir}, orders)
 	var suspended sync.WaitGroup

@@ -174,7 +174,7 @@ var layout = map[string]struct {
 	"flow": {imports: []string{".", "engine", "internal/backend", "internal/model", "internal/errtext", "internal/clock",
 		"internal/jobs/identity"}, tests: append(testModules, "boursetest", "remote", "storage")},
 	// No package of the library imports durable, so only programs that use it link it.
-	"durable": {tests: append(testModules, "boursetest", "flow", "remote"), imports: []string{
+	"durable": {tests: append(testModules, "boursetest", "flow", "remote", "internal/invariant"), imports: []string{
 		".", "engine", "internal/backend", "internal/model", "internal/errtext", "internal/clock", "internal/jobs/pool", "internal/route",
 		"internal/jobs/stepcontext", "internal/guard", "internal/jobhealth", "internal/jobs/identity", "storage",
 	}},
