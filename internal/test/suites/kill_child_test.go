@@ -32,7 +32,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
@@ -203,7 +202,7 @@ func TestKillChild(t *testing.T) {
 // inOrder consumes a part of what the last process left, and checks that it is delivered in the stored order.
 func (c *killChild) inOrder() {
 	ctx := context.Background()
-	held, err := brokertest.Browse(c.b, "jobs")
+	held, err := browseAtRest(c.b, "jobs")
 	c.must("browse", err)
 	for _, h := range held {
 		if h.State != bourse.StateReady {

@@ -170,7 +170,7 @@ func (m *killModel) check(b *bourse.Broker) (wrong []string) {
 
 	found := map[killKey]bourse.Browsed{}
 	for _, queue := range queues {
-		held, err := brokertest.Browse(b, queue)
+		held, err := browseAtRest(b, queue)
 		if errors.Is(err, bourse.ErrNotFound) {
 			continue // killed before it was first declared
 		}
@@ -204,6 +204,19 @@ func (m *killModel) check(b *bourse.Broker) (wrong []string) {
 	m.settle(found)
 	m.confirmed += m.bulk.check(b, fail)
 	return wrong
+}
+
+// browseAtRest returns the messages of a queue without consumers. Browse may miss a message whose delay ends meanwhile, so it is repeated
+// if one has ended. Nothing adds delayed messages, which bounds the repetitions.
+func browseAtRest(b *bourse.Broker, queue string) ([]*bourse.Browsed, error) {
+	for {
+		before, _ := inspect.QueueStats(inspect.OrPanic, b, queue)
+		held, err := brokertest.Browse(b, queue)
+		after, _ := inspect.QueueStats(inspect.OrPanic, b, queue)
+		if err != nil || after.Delayed == before.Delayed {
+			return held, err
+		}
+	}
 }
 
 // order checks that the messages of each publisher are stored in the order of their publishing.
