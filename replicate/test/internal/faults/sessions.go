@@ -176,11 +176,18 @@ func (r *run) loseClient() {
 	restore()
 }
 
-// suspectBlocksJobs reports whether a timed job that is suspected of crashes has the process of a surviving member to itself. The next
-// suspect waits meanwhile, and so do the jobs behind it.
+// suspectBlocksJobs reports whether a timed or long job that is suspected of crashes has the process of a surviving member to itself. The
+// next suspect waits meanwhile, and so do the jobs behind it.
 func (r *run) suspectBlocksJobs(lost *member) bool {
-	return slices.ContainsFunc(history.Holdings(r.observer.events()), func(h history.Hold) bool {
-		alone := timeAlone(h.Start.Failures) // a timed job fails only by crashes
+	events := r.observer.events()
+	jobs := history.Holdings(events)
+	for _, e := range events {
+		if e.Kind == history.Holds {
+			jobs = append(jobs, history.Hold{Start: e})
+		}
+	}
+	return slices.ContainsFunc(jobs, func(h history.Hold) bool {
+		alone := timeAlone(h.Start.Failures) // these jobs fail only by crashes
 		if alone == 0 || h.Start.Member == lost.args.Member {
 			return false
 		}
