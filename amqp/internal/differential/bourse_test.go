@@ -110,5 +110,5 @@ type tickingClock struct{ readings atomic.Int64 }
 func (c *tickingClock) Now() time.Time { return time.Now().Add(time.Duration(c.readings.Add(1))) }
 
 func (*tickingClock) AfterFunc(d time.Duration, f func()) func() bool {
-	return time.AfterFunc(d, f).Stop
+	return time.AfterFunc(max(d, time.Nanosecond), f).Stop // a timer that is due at once can crash the race detector
 }

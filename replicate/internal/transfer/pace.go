@@ -31,7 +31,9 @@ func (b *pacer) after(bytes int) {
 	// If the log has grown by a quarter of its limit, the transfer must finish before the entries after the snapshot are cut.
 	if now := b.store.Stats().Written; now-b.written > b.bytes/16 && now-b.begun < compaction.MaxLogBytes/4 {
 		took := time.Since(b.since)
-		<-time.After(min(took, paceTime-took))
+		if pause := min(took, paceTime-took); pause > 0 {
+			<-time.After(pause)
+		}
 	}
 	b.written = b.store.Stats().Written
 	b.since = time.Now()

@@ -65,6 +65,9 @@ func (t *Transport) pingLoop(r *remote) {
 		}
 		scope.release()
 		rested = pause == t.PingInterval()
+		if pause == 0 { // a timer that is due at once can crash the race detector in a synctest bubble
+			continue
+		}
 		select {
 		case <-time.After(pause):
 		case <-r.poked:

@@ -71,7 +71,9 @@ func Poll(ok func() bool) bool {
 
 // Passes lets virtual time pass, and returns when all other goroutines of the bubble are blocked.
 func Passes(d time.Duration) {
-	<-time.After(d)
+	if d > 0 { // a timer that is due at once can crash the race detector
+		<-time.After(d)
+	}
 	synctest.Wait()
 }
 

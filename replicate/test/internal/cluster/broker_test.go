@@ -26,7 +26,7 @@ type laterClock struct{ from, start time.Time }
 func (c laterClock) Now() time.Time { return c.from.Add(time.Since(c.start)) }
 
 func (c laterClock) AfterFunc(d time.Duration, f func()) func() bool {
-	return time.AfterFunc(d, f).Stop
+	return time.AfterFunc(notAtOnce(d), f).Stop
 }
 
 // steppedClock is the system's clock plus an offset. The offset changes only the wall time, whereas skip also advances the elapsed time.
@@ -62,7 +62,7 @@ func (c *steppedClock) AfterFunc(d time.Duration, f func()) func() bool {
 		delete(c.timers, timer)
 		return timer.Stop()
 	}
-	timer = time.AfterFunc(d, func() { stop(); f() })
+	timer = time.AfterFunc(notAtOnce(d), func() { stop(); f() })
 	if c.timers == nil {
 		c.timers = map[*time.Timer]time.Duration{}
 	}
@@ -77,10 +77,13 @@ func (c *steppedClock) skip(d time.Duration) {
 	c.skipped.Add(int64(d))
 	for timer, due := range c.timers {
 		if timer.Stop() {
-			timer.Reset(due - c.Elapsed())
+			timer.Reset(notAtOnce(due - c.Elapsed()))
 		}
 	}
 }
+
+// notAtOnce returns the duration for a timer in a bubble, where one that is due at once can crash the race detector.
+func notAtOnce(d time.Duration) time.Duration { return max(d, time.Nanosecond) }
 
 // brokers is a broker on each node of a cluster; nil for one that was closed.
 type brokers struct {

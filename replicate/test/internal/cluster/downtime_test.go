@@ -46,7 +46,9 @@ type lateMachine struct {
 }
 
 func (m lateMachine) Apply(bodies engine.Bodies, entries []engine.Entry) {
-	<-time.After(time.Until(m.from))
+	if wait := time.Until(m.from); wait > 0 {
+		<-time.After(wait)
+	}
 	m.Machine.Apply(bodies, entries)
 }
 
