@@ -22,6 +22,9 @@ func parse(t *testing.T, text string) []Event {
 		if n, err := fmt.Sscan(line, &e.Process, &e.Kind, &e.Name, &e.Count, &e.Failures, &e.Text); n < 4 {
 			t.Fatalf("%q: %v", line, err)
 		}
+		if e.Kind == Log {
+			e.Text = line
+		}
 		if queue, name, ok := strings.Cut(e.Name, "/"); ok {
 			e.Queue = queue
 			e.Name = name
@@ -57,6 +60,7 @@ func TestEachInvariantIsChecked(t *testing.T) {
 		{"", published + "2 ended - 0;3 got q/a 2;3 acks q/a 2"},
 		{"", published + "2 got q/a 1;2 fails q/a 1;3 got q/a 2;3 acks q/a 2" + stillGood},
 		{"", published + "2 reconnects - 0;3 got q/a 2;3 acks q/a 2"},
+		{"", published + "2 log - 0 0 this node has a quorum again, and its consumers go on;3 got q/a 2;3 acks q/a 2"},
 		{"", published + "3 got d/a 1;3 acks d/a 1"},
 		{"", twoKept + "1 found k/p.1 0;1 found k/p.2 0"},
 		{"", twoKept + "1 found k/p.2 0;1 found k/p.1 1"},
@@ -76,6 +80,7 @@ func TestEachInvariantIsChecked(t *testing.T) {
 		{"I3", round("full a/r1 0;came a/r1 1")},
 		{"I4", published + "2 got q/a 1;3 got q/a 2;3 acks q/a 2" + stillGood},
 		{"I4", published + "3 got q/a 2;3 acks q/a 2"},
+		{"I4", published + "2 log - 0 0 something else;3 got q/a 2;3 acks q/a 2"},
 		{"I5", published + acked + ";2 ended - 0;3 got q/a 2"},
 		{"I6", published + "2 got q/a 1;3 got q/a 2;3 acks q/a 2;3 done q/a 2;2 done q/a 1"},
 		{"I7", published + "2 got q/a 1;2 ended - 0;3 got q/a 1;3 acks q/a 1"},

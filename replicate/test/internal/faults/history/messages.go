@@ -39,7 +39,7 @@ type messageCheck struct {
 	messages      map[messageKey]message
 	subscriptions map[consumerKey]*subscription
 	ends          []time.Time             // of processes
-	reconnects    []time.Time             // of clients
+	reconnects    []time.Time             // of clients, and of nodes whose lease had lapsed
 	interrupted   map[int][]*subscription // of the members that are down
 }
 
@@ -76,6 +76,11 @@ func (c *messageCheck) add(e Event) {
 		delete(c.interrupted, e.Member)
 	case Reconnects:
 		c.reconnects = append(c.reconnects, e.At)
+	case Log:
+		// The consumers of such a node keep their subscriptions, and have given back what was sent to them meanwhile.
+		if strings.Contains(e.Text, "has a quorum again, and its consumers go on") {
+			c.reconnects = append(c.reconnects, e.At)
+		}
 	case Unsubscribed:
 		c.subscriptions[consumer].end = e.At
 	case Ended:
