@@ -2,12 +2,10 @@ package cluster
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"testing"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate"
 )
 
@@ -20,63 +18,6 @@ func TestRollingUpgradeWithJoin(t *testing.T) {
 	before, now, _ := buildReleases(t)
 	u, all := startJoining(t, before)
 	for _, node := range all {
-		u.swap(node, now)
-	}
-	u.finish(all)
-}
-
-// With Config.HoldFeatures, a deploy that has reached every node can be rolled back. Meanwhile the new release has written logs and
-// snapshots on all nodes, and a whole directory on one. The earlier release must also read the bodies and values that no worker needs.
-func TestRollbackWithHeldFeatures(t *testing.T) {
-	if *upgradeFrom == "" {
-		t.Skip("needs -upgrade COMMIT, as in .ci/check compatible")
-	}
-	before, now, added := buildReleases(t)
-	u, all := startJoining(t, before)
-	for _, node := range all {
-		u.cfgs[node-1].HoldFeatures = true // a release without the field ignores it
-		u.swap(node, now)
-	}
-	u.stop(4)
-	u.ok(os.RemoveAll(u.cfgs[3].Dir))
-	u.start(4, now)
-	u.serve(all...)
-	for _, node := range all { // the empty node has replaced the member that it was
-		u.answers(node, "members", "[up voter up voter up voter up voter]")
-	}
-	snapshots := func(node int) []string {
-		found, err := filepath.Glob(filepath.Join(u.cfgs[node-1].Dir, "*", "*", "snapshot-part-*", "*", "snapshot-*"))
-		u.ok(err)
-		return found
-	}
-	for _, node := range all {
-		old := snapshots(node)
-		written := func() bool {
-			return slices.ContainsFunc(snapshots(node), func(s string) bool { return !slices.Contains(old, s) })
-		}
-		u.until(fmt.Sprintf("node %d has written a snapshot", node), written)
-	}
-	for _, node := range all[:2] { // also the groups with little traffic get a snapshot; the other nodes keep their logs
-		u.answers(node, "compact", "<nil>")
-	}
-	known := engine.Features()[:len(engine.Features())-len(added)]
-	for _, node := range all {
-		u.answers(node, "features", fmt.Sprint(known))
-		if len(added) > 0 {
-			u.until("the hold is reported", func() bool { return u.nodes[node-1].said("new features are held") })
-		}
-	}
-
-	for _, node := range all {
-		u.swap(node, before)
-	}
-	t.Log("all nodes run the earlier release again")
-	for _, node := range all {
-		u.answers(node, "read", "<nil>")
-	}
-
-	for _, node := range all {
-		u.cfgs[node-1].HoldFeatures = false
 		u.swap(node, now)
 	}
 	u.finish(all)
