@@ -60,6 +60,8 @@ const (
 	// queue loses its deliveries of that queue, and keeps its session. Jobs of an unknown kind come to rest, and exclusive
 	// queues may live in the memory of their node.
 	FeatureResilience Feature = "resilience"
+	// FeatureSafeDefaults adds the rules that keep default settings from losing a job or running it wrongly.
+	FeatureSafeDefaults Feature = "safe_defaults"
 )
 
 // Features returns the features that this build of the broker supports, oldest first.
@@ -67,7 +69,7 @@ func Features() []Feature {
 	return []Feature{
 		FeatureAnyNode, FeatureJobRules, FeatureClients, FeatureDeleteIf, FeatureWorkflows, FeaturePlacement, FeatureAMQP, FeatureTimers,
 		FeatureFlowChecks, FeatureLookahead, FeatureDurable, FeatureSessions, FeatureAMQPParity, FeatureNamedNodes, FeatureTenants,
-		FeatureTaggedState, FeatureOutages, FeatureResilience,
+		FeatureTaggedState, FeatureOutages, FeatureResilience, FeatureSafeDefaults,
 	}
 }
 

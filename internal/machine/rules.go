@@ -79,9 +79,12 @@ const (
 	// RulesResilience says that all replicas know CmdCutOff (cutoff.go) and CmdRest (resting.go), and local queues (package
 	// topology).
 	RulesResilience
+	// RulesSafeDefaults adds:
+	//
+	RulesSafeDefaults
 
 	// RulesLatest is the highest version that this release knows.
-	RulesLatest = RulesResilience
+	RulesLatest = RulesSafeDefaults
 	// RulesAlone is the version that a single process follows, since later ones would prevent a rollback to cede82f7, which knows no
 	// higher one. See Machine.RulesWhileAlone for the exception.
 	RulesAlone = RulesTaggedState
@@ -95,6 +98,7 @@ var featureOfRules = [RulesLatest + 1]engine.Feature{
 	RulesLookahead: engine.FeatureLookahead, RulesDurable: engine.FeatureDurable, RulesSessions: engine.FeatureSessions,
 	RulesAMQPParity: engine.FeatureAMQPParity, RulesNamedNodes: engine.FeatureNamedNodes, RulesTenants: engine.FeatureTenants,
 	RulesTaggedState: engine.FeatureTaggedState, RulesOutages: engine.FeatureOutages, RulesResilience: engine.FeatureResilience,
+	RulesSafeDefaults: engine.FeatureSafeDefaults,
 }
 
 // RulesOf returns the highest version that needs no other features than these.

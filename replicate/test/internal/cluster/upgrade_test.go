@@ -211,7 +211,8 @@ func testRequiredFeaturesOutlastARestart(t *testing.T) {
 	}
 	later := &peers.Hello{Node: 3, Features: []string{
 		"any_node", "job_rules", "clients", "delete_if", "workflows", "placement", "amqp", "timers", "flow_checks", "lookahead",
-		"durable", "sessions", "amqp_parity", "named_nodes", "tenants", "tagged_state", "outages", "resilience", "later",
+		"durable", "sessions", "amqp_parity", "named_nodes", "tenants", "tagged_state", "outages", "resilience",
+		"safe_defaults", "later",
 	}}
 	c.equal("<nil> true", partsOf(n).features.JudgeFeatures(3, later), partsOf(n).features.HasFeatures(3))
 
