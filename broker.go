@@ -91,7 +91,7 @@ func openBroker(ctx context.Context, opts Options) (*Broker, error) {
 		return nil, err
 	}
 	defer logging.Flush(opts.Logger)
-	newDir := opts.Engine == nil && opts.Dir != "" && !localengine.HasLog(opts.Dir)
+	newDir := opts.Dir != "" && !localengine.HasLog(opts.Dir)
 	e := opts.Engine
 	if own, ok := e.(statsEngine); ok {
 		e = own.Engine
@@ -373,22 +373,25 @@ type LocalOptions struct {
 	// each other: whichever opens the directory second gets ErrDirInUse.
 	ReadOnly     bool
 	Logger       *slog.Logger  // see Options.Logger
-	SegmentBytes int           // size of one log file; default 16 MiB, in memory 1 MiB
+	SegmentBytes int           // size of one log file; default 16 MiB
 	DirWait      time.Duration // see Options.DirWait
 	Clock        Clock         // times DirWait and retries on a full disk; default: the system clock
 	Preallocate  int64         // see Options.Preallocate; default: two segments
-	MinFreeDisk  int64         // see Options.MinFreeDisk; default 64 MiB, in memory none; negative: none
+	MinFreeDisk  int64         // see Options.MinFreeDisk; default 64 MiB; negative: none
 	// CacheBytes is the size of the cache for recent messages. Read-ahead uses an additional eighth of it. The default is 32 MiB, and a
-	// negative value means as little as possible. It has no effect in memory.
+	// negative value means as little as possible.
 	CacheBytes int
 	// CheckpointBytes is the minimum amount of log between checkpoints, and thus roughly the most that recovery replays. With a large state
-	// the interval is 8 × the size of the last checkpoint. The default is max(64 MiB, Preallocate/4), or 4 MiB in memory.
+	// the interval is 8 × the size of the last checkpoint. The default is max(64 MiB, Preallocate/4).
 	CheckpointBytes int64
 }
 
-// NewLocalEngine opens the single-process engine, which keeps all queues in one write-ahead log in dir, or in memory if dir is empty.
-// NewBroker does this itself for Options.Dir. Errors: ErrDirInUse, ErrForeignDir, ErrDiskFull, ErrStorage, or a *storage.CorruptError.
+// NewLocalEngine opens the single-process engine, which keeps all queues in one write-ahead log in dir. NewBroker does this itself for
+// Options.Dir. Errors: an *InvalidError, ErrDirInUse, ErrForeignDir, ErrDiskFull, ErrStorage, or a *storage.CorruptError.
 func NewLocalEngine(dir string, opts LocalOptions) (Engine, error) {
+	if dir == "" {
+		return nil, errorf("open: %w", engine.Invalid("dir", "is empty; name a data directory, or use Options.InMemory (see CHANGELOG.md)"))
+	}
 	e, err := localengine.Open(context.Background(), dir, localengine.Options{
 		FS: opts.FS, ReadOnly: opts.ReadOnly, Logger: opts.Logger, SegmentBytes: opts.SegmentBytes, DirWait: opts.DirWait,
 		Clock: opts.Clock, Preallocate: opts.Preallocate, MinFreeDisk: opts.MinFreeDisk, CacheBytes: opts.CacheBytes,

@@ -44,7 +44,7 @@ func (c wallClock) Now() time.Time { return c.Shown() }
 // TestClock is a fake Clock that moves only by Advance or Set. It is safe for concurrent use, and several brokers can share it.
 //
 //	clock := bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
-//	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+//	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock})
 //
 // If the test's own goroutines or handlers wait for time, testing/synctest is simpler; see the synctest example of this package.
 type TestClock clock.Manual

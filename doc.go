@@ -160,7 +160,6 @@
 //
 // # Testing
 //
-// A broker without Options.Dir runs in memory. In a testing/synctest bubble it uses the bubble's fake time, and synctest.Wait returns when
-// the broker is idle. Elsewhere, control time with a [TestClock]. Package boursetest provides a test broker, runs its jobs and checks what
-// was published.
+// In a testing/synctest bubble, a broker with Options.InMemory uses the bubble's fake time, and synctest.Wait returns when it is idle.
+// Elsewhere, control time with a [TestClock]. Package boursetest provides a test broker, runs its jobs and checks what was published.
 package bourse

@@ -298,7 +298,7 @@ func ExampleWorkOptions_concurrency() {
 // sooner.
 func ExampleWorkOptions_autoExtend() {
 	clock := bourse.NewTestClock(time.Now())
-	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock})
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "films", AckDeadline: time.Minute}))
@@ -320,7 +320,7 @@ func ExampleWorkOptions_autoExtend() {
 // A job that takes longer than expected extends its ack deadline. The new deadline counts from the call.
 func ExampleDelivery_Extend() {
 	clock := bourse.NewTestClock(time.Now())
-	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock})
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "films", AckDeadline: time.Minute}))

@@ -94,7 +94,7 @@ func ExampleBroker_Purge() {
 
 // Update changes a queue while it is in use. Its messages stay, and the new settings apply to them.
 func ExampleBroker_Update() {
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	check(err)
 	defer b.Close()
 	mail := bourse.Queue{Name: "mail", MaxRetries: 3}
@@ -118,7 +118,7 @@ func ExampleBroker_Update() {
 
 // Browse lists the messages of a queue without consuming them.
 func ExampleBroker_Browse() {
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "mail", Priorities: 2}))
@@ -139,7 +139,7 @@ func ExampleBroker_Browse() {
 
 // A waiting message can be edited, promoted or cancelled. Browse and Job return the Locator that identifies it.
 func ExampleBroker_Job() {
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "jobs", Priorities: 10}))
@@ -170,7 +170,7 @@ func ExampleBroker_Job() {
 
 // Once the cause of the failures is fixed, Replay moves the dead letters back to the queue where they died.
 func ExampleBroker_Replay() {
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "mail"}))
@@ -342,7 +342,7 @@ func ExampleOptions_minFreeDisk() {
 // At the memory limit the broker applies backpressure: publishers wait until consumers have caught up.
 func ExampleOptions_memoryLimit() {
 	ctx := context.Background()
-	b, err := bourse.NewBroker(ctx, bourse.Options{MemoryLimit: 8 << 20})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, MemoryLimit: 8 << 20})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -220,7 +220,7 @@ func ExampleMessage_ttl() {
 // The backoff doubles with each failure. The test clock skips the waiting.
 func ExampleBackoff() {
 	clock := bourse.NewTestClock(time.Now())
-	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock})
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "jobs", Retry: bourse.Backoff{Min: time.Second, Max: 5 * time.Second}}))
@@ -243,7 +243,7 @@ func ExampleBackoff() {
 // A queue can list its backoff delays. The last delay repeats until Queue.MaxRetries is reached.
 func ExampleBackoff_pauses() {
 	clock := bourse.NewTestClock(time.Now())
-	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock})
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "jobs", Retry: bourse.Backoff{
@@ -310,7 +310,7 @@ func ExampleRetryAfter() {
 // NackAfter suits a failure that comes with a time to retry, as from a busy server. Other failures use the backoff of Queue.Retry.
 func ExampleDelivery_NackAfter() {
 	clock := bourse.NewTestClock(time.Now())
-	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock})
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "calls", Retry: bourse.Backoff{Min: time.Second}}))
@@ -356,7 +356,7 @@ func ExampleQueue_noRetry() {
 // Release requeues a message without counting a failure, at once or after a delay. The message keeps its position.
 func ExampleDelivery_Release() {
 	clock := bourse.NewTestClock(time.Now())
-	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock})
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "jobs"}))
@@ -486,7 +486,7 @@ func ExampleSchedule() {
 // it.
 func ExampleBroker_Update_schedule() {
 	clock := bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
-	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock})
 	check(err)
 	defer b.Close()
 	nightly := bourse.Schedule{Name: "nightly", Cron: "0 3 * * *", Message: bourse.Message{RoutingKey: "jobs"}}
@@ -533,7 +533,7 @@ func ExampleMessage_delay() {
 // A test advances the clock, and then checks the state of its messages.
 func ExampleTestClock() {
 	clock := bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
-	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock})
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "reminders"}))
@@ -554,7 +554,7 @@ func ExampleTestClock() {
 func Example_synctest() {
 	t := new(testing.T) // a test has one: func TestReminder(t *testing.T)
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(t.Context(), bourse.Options{})
+		b, err := bourse.NewBroker(t.Context(), bourse.Options{InMemory: true})
 		check(err)
 		defer b.Close() // in the bubble, which waits for all that was started in it
 		check(b.Declare(t.Context(), bourse.Queue{Name: "reminders", Retry: bourse.Backoff{Min: time.Hour}}))

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"log/slog"
 	"os"
 	"sync"
 	"time"
@@ -24,7 +23,7 @@ var ctx = context.Background()
 // This is a job queue in one process. Options{Dir: "data"} would make it durable.
 func Example() {
 	ctx, stop := context.WithCancel(context.Background())
-	b, err := bourse.NewBroker(ctx, bourse.Options{Logger: slog.Default()})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -49,7 +48,7 @@ func Example() {
 // A job fails during an outage, and succeeds at its third attempt. The test clock skips the backoff in between.
 func ExampleJobQueue() {
 	clock := bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
-	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock})
 	check(err)
 	defer b.Close()
 
@@ -85,7 +84,7 @@ func ExampleJobQueue() {
 
 // memory opens an in-memory broker and declares ds. Most examples start with it.
 func memory(ds ...bourse.Declaration) *bourse.Broker {
-	b, err := bourse.NewBroker(context.Background(), bourse.Options{})
+	b, err := bourse.NewBroker(context.Background(), bourse.Options{InMemory: true})
 	if err == nil {
 		err = b.Declare(context.Background(), ds...)
 	}
@@ -345,7 +344,7 @@ func ExampleConfirm_Wait_unknownOutcome() {
 
 // An order and its bill are either both stored, or neither is.
 func ExampleBroker_PublishAtomic() {
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "orders"}, bourse.Queue{Name: "bills"}))
@@ -366,7 +365,7 @@ func ExampleBroker_PublishAtomic() {
 
 // A stage of a pipeline acks its input and publishes its result in one transaction.
 func ExampleDelivery_AckAndPublish() {
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "texts"}, bourse.Queue{Name: "lengths"}))
@@ -411,7 +410,7 @@ func ExampleDelivery_AckAndPublish_again() {
 // With Dedup, a message that is published twice, after a timeout or a crash of its publisher, is stored once.
 func ExampleDedup() {
 	clock := bourse.NewTestClock(time.Now())
-	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock})
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "payments", Dedup: bourse.Dedup{Window: time.Hour}}))
@@ -432,7 +431,7 @@ func ExampleDedup() {
 
 // A job that is enqueued again while it is waiting runs once, with the latest arguments.
 func ExampleDedup_untilDone() {
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "index", Dedup: bourse.Dedup{UntilDone: true, OnDuplicate: bourse.ReplaceWaiting}}))
@@ -456,7 +455,7 @@ func ExampleDedup_untilDone() {
 
 // A payment is published twice, but the consumer charges once.
 func ExampleInbox() {
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "payments", Inbox: bourse.InboxMemory{Window: 24 * time.Hour}}))
@@ -485,7 +484,7 @@ func ExampleInbox() {
 
 // Handle makes a handler skip the messages that it has already processed.
 func ExampleInbox_Handle() {
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "payments", Inbox: bourse.InboxMemory{Window: 24 * time.Hour}}))
@@ -512,7 +511,7 @@ func ExampleInbox_Handle() {
 // The updates are transient, and are never written to disk.
 func ExampleMessage_transient() {
 	ctx := context.Background()
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -578,7 +577,7 @@ func ExampleCompression() {
 
 // The events of one order are processed one at a time and in order, while those of other orders run concurrently.
 func ExampleMessage_group() {
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "orders"}))

@@ -10,16 +10,18 @@ import (
 	"github.com/boursemq/bourse/internal/logging"
 )
 
-// Options configure a broker. The zero value is an in-memory broker.
+// Options configure a broker. Exactly one of Dir, InMemory and Engine must be set.
 type Options struct {
-	// Dir is the data directory, which is created if necessary. If it is empty, the broker runs in memory. The broker keeps using the
-	// directory that it opened, even if the path later refers to another.
+	// Dir is the data directory, which is created if necessary. The broker keeps using the directory that it opened, even if the path
+	// later refers to another.
 	Dir string
+	// InMemory stores nothing on disk, so all queues and messages are lost when the broker closes.
+	InMemory bool
 	// DirWait is how long NewBroker waits for another broker to release Dir before it fails with ErrDirInUse, as it also does if its
 	// context ends. The default is not to wait. For rolling deploys, set it a little above the old process's shutdown time.
 	DirWait time.Duration
-	// Engine is the storage to use instead of a local log, such as a cluster node. It cannot be combined with Dir. The broker closes it,
-	// and so does a NewBroker that fails.
+	// Engine is the storage to use instead of a local log, such as a cluster node. The broker closes it, and so does a NewBroker
+	// that fails.
 	Engine Engine
 	// Offsite backs the log up to a bucket, continuously, and restores Dir from there. It needs Dir.
 	Offsite Offsite
@@ -78,7 +80,8 @@ type Options struct {
 	// Clock is the time source for all timers. The default is the system clock, and tests can use a TestClock.
 	Clock Clock
 
-	// Logger receives events for operators, such as dead letters at Warn and failed deliveries at Debug. Nil disables logging.
+	// Logger receives events for operators, such as dead letters at Warn and failed deliveries at Debug. The default is slog.Default().
+	// To log nothing, use slog.DiscardHandler.
 	//
 	// Its handler runs on a separate goroutine, so it may block or call the broker. Up to 1,024 records are buffered. Further records are
 	// dropped, counted in Stats.LogDropped and reported in a later record. NewBroker and Close flush the buffer, but wait at most one
@@ -146,12 +149,26 @@ const (
 	maxPreallocate      = 64 << 30
 )
 
+// validateStorage requires exactly one storage. An empty Dir usually comes from a variable that is not set, so it must not select memory.
+func (o Options) validateStorage() error {
+	switch {
+	case o.Dir != "" && o.Engine != nil:
+		return engine.Invalid("Options.Engine", "set together with Dir")
+	case o.InMemory && (o.Dir != "" || o.Engine != nil):
+		return engine.Invalid("Options.InMemory", "set together with Dir or Engine")
+	case o.Dir == "" && o.Engine == nil && !o.InMemory:
+		return engine.Invalid("Options.Dir",
+			"is empty; set it to a data directory, or set Options.InMemory if the messages may be lost at a restart (see CHANGELOG.md)")
+	}
+	return nil
+}
+
 // withDefaults validates the options and fills in the defaults.
 func (o Options) withDefaults() (Options, error) {
-	if o.Dir != "" && o.Engine != nil {
-		return o, &InvalidError{Field: "Options.Engine", Reason: "set together with Dir"}
-	}
 	if err := o.Offsite.validate(&o); err != nil {
+		return o, err
+	}
+	if err := o.validateStorage(); err != nil {
 		return o, err
 	}
 	limit := func(field string, v *int, def, most int) error {
@@ -169,7 +186,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Compression > CompressOff {
 		return o, engine.Invalid("Options.Compression", "is %d, want CompressAuto or CompressOff", o.Compression)
 	}
-	if o.Dir == "" && o.Engine == nil {
+	if o.InMemory {
 		o.Compression = CompressOff
 	}
 	if o.MemoryLimit == 0 {

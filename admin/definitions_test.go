@@ -255,7 +255,7 @@ func TestDefinitionsEditedExport(t *testing.T) {
 }
 
 func declaredBroker(t *testing.T, ds ...bourse.Declaration) *bourse.Broker {
-	b, err := bourse.NewBroker(t.Context(), bourse.Options{})
+	b, err := bourse.NewBroker(t.Context(), bourse.Options{InMemory: true})
 	require.NoError(t, err)
 	t.Cleanup(func() { b.Close() })
 	require.NoError(t, b.Declare(t.Context(), ds...))

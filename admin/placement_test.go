@@ -23,6 +23,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/resizetest"
 	"github.com/boursemq/bourse/remote"
+	"github.com/boursemq/bourse/storage"
 )
 
 // placer is a cluster of four nodes that stores every queue on every member until it is rebalanced.
@@ -41,7 +42,7 @@ func (*placer) AwaitHosts(context.Context, uint64, int) error { return nil }
 func (p *placer) Replicas() (usual, most int)                 { return int(p.replicas.Load()), 4 }
 
 func (p *placer) Open(ctx context.Context, group uint64, m engine.Machine) (engine.Log, error) {
-	e, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
+	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: new(storage.MemFS), SegmentBytes: 1 << 20})
 	if err != nil {
 		return nil, err
 	}

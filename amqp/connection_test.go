@@ -282,7 +282,7 @@ func TestConnectionAndConsumerLimits(t *testing.T) {
 
 func inBubble(t *testing.T, f func(t *testing.T, s *testServer, l *pipes)) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		t.Cleanup(func() { b.Close() })
 		require.NoError(t, b.Declare(ctx, jobs))
@@ -518,7 +518,7 @@ func FuzzConnection(f *testing.F) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, input []byte) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		t.Cleanup(func() { b.Close() })
 		l := newPipes()

@@ -46,7 +46,7 @@ var argumentCases = []object{
 
 // anotherBroker is for a test with several brokers, where the leak check of brokertest.Open would find the others.
 func anotherBroker(t *testing.T, ds ...bourse.Declaration) *bourse.Broker {
-	b, err := bourse.NewBroker(t.Context(), bourse.Options{})
+	b, err := bourse.NewBroker(t.Context(), bourse.Options{InMemory: true})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, b.Close()) })
 	require.NoError(t, b.Declare(t.Context(), ds...))

@@ -30,7 +30,7 @@ func withScaledBudget(t *testing.T, opts bourse.Options, f func(t *testing.T, s 
 		unit = 32 << 10
 	}
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, opts)
+		b, err := bourse.NewBroker(ctx, brokertest.Defaults(opts))
 		require.NoError(t, err)
 		t.Cleanup(func() { b.Close() })
 		require.NoError(t, b.Declare(ctx, jobs))

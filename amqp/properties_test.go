@@ -257,7 +257,7 @@ func FuzzProperties(f *testing.F) {
 	} {
 		f.Add(p.Append(nil))
 	}
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	require.NoError(f, err)
 	f.Cleanup(func() { b.Close() })
 	require.NoError(f, b.Declare(ctx, jobs))

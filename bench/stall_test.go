@@ -91,7 +91,7 @@ func BenchmarkHeldUp(b *testing.B) {
 			var took, slowest time.Duration
 			for b.Loop() {
 				clock := bourse.NewTestClock(start)
-				broker, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock, MemoryLimit: 16 << 30})
+				broker, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock, MemoryLimit: 16 << 30})
 				check(b, err)
 				check(b, broker.Declare(ctx, long, bourse.Queue{Name: "other", MaxMessages: 1, Overflow: bourse.DropHead}))
 				fillMixed(b, broker, start.Add(time.Hour))

@@ -54,7 +54,7 @@ func NewAt(t testing.TB, start time.Time, ds ...bourse.Declaration) *Broker {
 	logger := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	b := &Broker{Clock: fake, t: t, start: start, ctx: context.WithoutCancel(t.Context()), history: map[string]*history{}}
 	var err error
-	b.Broker, err = bourse.NewBroker(b.ctx, bourse.Options{Clock: fake, Logger: logger})
+	b.Broker, err = bourse.NewBroker(b.ctx, bourse.Options{InMemory: true, Clock: fake, Logger: logger})
 	b.check(err)
 	t.Cleanup(func() {
 		if err := b.Close(); err != nil {

@@ -159,7 +159,7 @@ func TestABatchAtMaxBytes(t *testing.T) {
 // More batches wait than a client has slots for calls that add steps.
 func TestBlockedBatchesHoldUpNoOtherCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		far, err := bourse.NewBroker(t.Context(), bourse.Options{})
+		far, err := bourse.NewBroker(t.Context(), bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		b, err := remotetest.Through(far, bourse.Options{})
 		require.NoError(t, err)

@@ -18,7 +18,7 @@ func Example() {
 	exporter := tracetest.NewInMemoryExporter()
 	provider := sdktrace.NewTracerProvider(sdktrace.WithSyncer(exporter))
 
-	plain, err := bourse.NewBroker(ctx, bourse.Options{})
+	plain, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -45,7 +45,7 @@ func run(t *testing.T, opts otelbourse.Options, f func(*traced)) {
 		if opts.TracerProvider == nil {
 			opts.TracerProvider = provider
 		}
-		b, err := bourse.NewBroker(t.Context(), bourse.Options{})
+		b, err := bourse.NewBroker(t.Context(), bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		defer func() { require.NoError(t, b.Shutdown(context.Background())) }()
 		require.NoError(t, b.Declare(t.Context(),

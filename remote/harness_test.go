@@ -60,7 +60,7 @@ func (s *testServer) startOn(disk storage.FS, ds ...bourse.Declaration) {
 	s.Helper()
 	opts := s.broker
 	opts.Engine = brokertest.OnFS(s, disk)
-	b, err := bourse.NewBroker(ctx, opts)
+	b, err := bourse.NewBroker(ctx, brokertest.Defaults(opts))
 	require.NoError(s, err)
 	s.Cleanup(func() { require.NoError(s, b.Close()) })
 	require.NoError(s, b.Declare(ctx, ds...))

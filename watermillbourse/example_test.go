@@ -17,7 +17,7 @@ import (
 // A router makes an invoice for each order. Its first attempt fails.
 func Example() {
 	ctx, stop := context.WithCancel(context.Background())
-	b, err := bourse.NewBroker(ctx, bourse.Options{}) // in memory; Dir makes it durable
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true}) // set Dir instead to make it durable
 	check(err)
 	defer b.Close()
 	pub := watermillbourse.NewPublisher(b, watermillbourse.PublisherOptions{})

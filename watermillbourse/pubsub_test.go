@@ -30,7 +30,7 @@ type bubble struct {
 
 func inBubble(t *testing.T, opts watermillbourse.SubscriberOptions, f func(c bubble)) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(t.Context(), bourse.Options{})
+		b, err := bourse.NewBroker(t.Context(), bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		defer b.Close()
 		sub := watermillbourse.NewSubscriber(b, opts)
@@ -153,7 +153,7 @@ func TestPublishStopsAtAnError(t *testing.T) {
 }
 
 func TestTopicWithoutGroup(t *testing.T) {
-	b, err := bourse.NewBroker(t.Context(), bourse.Options{})
+	b, err := bourse.NewBroker(t.Context(), bourse.Options{InMemory: true})
 	require.NoError(t, err)
 	defer b.Close()
 	require.NoError(t, watermillbourse.NewPublisher(b, watermillbourse.PublisherOptions{}).Publish("t", message.NewMessage("1", nil)))

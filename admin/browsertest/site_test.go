@@ -14,6 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
@@ -41,7 +42,7 @@ func newSite(t *testing.T, opts bourse.Options) *site {
 
 func (s *site) start(opts bourse.Options) {
 	opts.Clock = s.clock
-	b, err := bourse.NewBroker(s.ctx, opts)
+	b, err := bourse.NewBroker(s.ctx, brokertest.Defaults(opts))
 	s.check(err)
 	s.b = b
 	s.t.Cleanup(func() { b.Close() })

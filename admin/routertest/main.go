@@ -31,7 +31,7 @@ func main() {
 		}
 		return
 	}
-	b, err := bourse.NewBroker(context.Background(), bourse.Options{})
+	b, err := bourse.NewBroker(context.Background(), bourse.Options{InMemory: true})
 	check(err)
 	fill(context.Background(), b)
 	app := apps[*name](site{b: b, prefix: *prefix, covered: *covered})

@@ -30,7 +30,7 @@ func URL(t testing.TB, b *bourse.Broker) string {
 	logger := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	if b == nil {
 		var err error
-		b, err = bourse.NewBroker(context.Background(), bourse.Options{Logger: logger})
+		b, err = bourse.NewBroker(context.Background(), bourse.Options{InMemory: true, Logger: logger})
 		check(err)
 		t.Cleanup(func() { check(b.Close()) })
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -15,7 +14,7 @@ import (
 
 func main() {
 	ctx := context.Background()
-	b, err := bourse.NewBroker(ctx, bourse.Options{Logger: slog.Default()}) // in memory; Dir makes it durable
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true}) // set Dir instead to make it durable
 	check(err)
 	check(b.Declare(ctx,
 		bourse.Queue{Name: "mail", MaxRetries: 2, Retry: bourse.Backoff{Min: 50 * time.Millisecond, Max: time.Second},

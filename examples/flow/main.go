@@ -61,7 +61,7 @@ func (i *importer) report(ctx context.Context, file string, d *bourse.Delivery) 
 
 func main() {
 	ctx := context.Background()
-	b, err := bourse.NewBroker(ctx, bourse.Options{}) // in memory; with Dir the flow survives any crash
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true}) // set Dir instead to make it durable
 	check(err)
 	check(b.Declare(ctx,
 		bourse.Queue{Name: "imports"},

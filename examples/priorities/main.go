@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"log/slog"
 
 	"github.com/boursemq/bourse"
 )
@@ -17,7 +16,7 @@ const (
 
 func main() {
 	ctx := context.Background()
-	b, err := bourse.NewBroker(ctx, bourse.Options{Logger: slog.Default()}) // in memory; Dir makes it durable
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true}) // set Dir instead to make it durable
 	check(err)
 	check(b.Declare(ctx, bourse.Queue{Name: "mail", Priorities: 2, Retry: bourse.DefaultBackoff}))
 	letters := make([]bourse.Message, 1000)

@@ -43,7 +43,7 @@ func main() {
 }
 
 func run(ctx context.Context, python string) error {
-	b, err := bourse.NewBroker(ctx, bourse.Options{}) // in memory; with Dir, jobs are durable
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true}) // set Dir instead to make it durable
 	if err != nil {
 		return err
 	}

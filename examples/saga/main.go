@@ -18,7 +18,7 @@ import (
 func main() { run(context.Background(), os.Stdout) }
 
 func run(ctx context.Context, out io.Writer) {
-	b, err := bourse.NewBroker(ctx, bourse.Options{}) // in memory; with Dir the orders survive any crash
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true}) // set Dir instead to make it durable
 	check(err)
 	s := &shop{broker: b, provider: &fakeProvider{out: out, answers: map[string]string{}}, reviewTimeout: time.Second} // or three days
 	check(s.start(ctx))

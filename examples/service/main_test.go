@@ -137,7 +137,7 @@ func TestDemoLeavesDeadJobsThatSucceedWhenReplayed(t *testing.T) {
 func TestNotReadyWhileMemoryIsFull(t *testing.T) {
 	ctx, cancel := testenv.Context(t.Context())
 	defer cancel()
-	b, err := bourse.NewBroker(ctx, bourse.Options{MemoryLimit: 8 << 20})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, MemoryLimit: 8 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}

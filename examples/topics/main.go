@@ -6,14 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"log/slog"
 
 	"github.com/boursemq/bourse"
 )
 
 func main() {
 	ctx := context.Background()
-	b, err := bourse.NewBroker(ctx, bourse.Options{Logger: slog.Default()}) // in memory; Dir makes it durable
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true}) // set Dir instead to make it durable
 	check(err)
 	check(b.Declare(ctx,
 		bourse.Queue{Name: "billing"}, bourse.Queue{Name: "europe"}, bourse.Queue{Name: "audit"},

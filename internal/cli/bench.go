@@ -138,8 +138,8 @@ type benchRun struct {
 }
 
 func (l benchOptions) measure(c *call) (m benchResult, err error) {
-	var opts bourse.Options
-	if l.Durability != "memory" {
+	opts := bourse.Options{InMemory: l.Durability == "memory"}
+	if !opts.InMemory {
 		opts.Dir, err = os.MkdirTemp(l.parent, "bourse-bench-")
 		if err != nil {
 			return m, fmt.Errorf("-dir: %w", err)

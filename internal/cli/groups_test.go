@@ -119,7 +119,7 @@ func TestGroupsOfAnEarlierRelease(t *testing.T) {
 }
 
 func TestManyConfiguredGroups(t *testing.T) {
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	require.NoError(t, err)
 	defer b.Close()
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))

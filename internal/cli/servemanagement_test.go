@@ -52,7 +52,7 @@ func TestServeManagementWithLogins(t *testing.T) {
 func TestManagementFollowsTheDefinitions(t *testing.T) {
 	config, err := deployment.Read(ctx, []byte(shopDefinitions), deployment.Scope{})
 	require.NoError(t, err)
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	require.NoError(t, err)
 	defer b.Close()
 	d, err := deployment.Open(ctx, config, b, deployment.Options{Broker: bourse.Options{Dir: t.TempDir()}})

@@ -25,10 +25,13 @@ const (
 // which runs only while records are queued, calls it.
 //
 // Once 1,024 records are queued, new ones are dropped until half of the queue has been handled. A warning then says how many were dropped.
-// If l is nil or discards its records, the result discards them too. If l is already detached, Detach returns it.
+// A nil l means slog.Default(). If l discards its records or is already detached, Detach returns it.
 func Detach(l *slog.Logger) *slog.Logger {
-	if l == nil || l.Handler() == slog.DiscardHandler {
-		return slog.New(slog.DiscardHandler)
+	if l == nil {
+		l = slog.Default()
+	}
+	if l.Handler() == slog.DiscardHandler {
+		return l
 	}
 	if _, detached := l.Handler().(*handler); detached {
 		return l

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"io/fs"
 	"iter"
+	"log/slog"
 	"runtime"
 	"slices"
 	"sync/atomic"
@@ -18,12 +19,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/offsite/logcopy"
 	"github.com/boursemq/bourse/internal/test/buckettest"
 )
 
-func clientOf(b Bucket) client { return newClient(b, logging.Detach(nil)) }
+func clientOf(b Bucket) client { return newClient(b, slog.New(slog.DiscardHandler)) }
 
 // putChain stores the objects that shape describes: c for a claim, l for a link, and b for a link with a new base. Object n has the time n.
 func putChain(b *buckettest.Bucket, shape string) *link {

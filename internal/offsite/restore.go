@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"time"
 
 	"github.com/klauspost/compress/s2"
@@ -14,7 +15,6 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/guard"
-	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/offsite/logcopy"
 	"github.com/boursemq/bourse/storage"
 )
@@ -27,7 +27,7 @@ type Restored struct {
 
 // Restore implements bourse.RestoreBucket. Its errors are those of the broker.
 func Restore(ctx context.Context, path string, b Bucket, at time.Time) (Restored, error) {
-	log := logging.Detach(nil)
+	log := slog.New(slog.DiscardHandler)
 	l, err := restore(guard.Guard{Log: log}.Shield(ctx), newClient(b, log), path, at)
 	if err != nil {
 		return Restored{}, errtext.Errorf("restore %s: %w", path, BrokerError(err))
@@ -37,7 +37,7 @@ func Restore(ctx context.Context, path string, b Bucket, at time.Time) (Restored
 
 // Folders returns the names of the folders directly below prefix. It retries as Restore does.
 func Folders(ctx context.Context, b Bucket, prefix string) ([]string, error) {
-	return newClient(b, logging.Detach(nil)).folders(ctx, prefix)
+	return newClient(b, slog.New(slog.DiscardHandler)).folders(ctx, prefix)
 }
 
 // BrokerError gives an error of this package the sentinel of the broker.

@@ -102,7 +102,7 @@ func newInstance(t *testing.T, d *databases.Database) *instance {
 
 // openBroker is brokertest.Open without its check for leaks, since pools and servers have goroutines too. In a bubble, a leak fails anyway.
 func openBroker(t *testing.T, opts bourse.Options, ds ...bourse.Declaration) *bourse.Broker {
-	b, err := bourse.NewBroker(t.Context(), opts)
+	b, err := bourse.NewBroker(t.Context(), brokertest.Defaults(opts))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = b.Close() })
 	require.NoError(t, b.Declare(t.Context(), ds...))

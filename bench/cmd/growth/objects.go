@@ -33,6 +33,7 @@ type objectKind struct {
 }
 
 func newFixture(opts bourse.Options, t *objectKind, n int) (*fixture, error) {
+	opts.InMemory = opts.Dir == ""
 	b, err := bourse.NewBroker(ctx, opts)
 	if err != nil {
 		return nil, err

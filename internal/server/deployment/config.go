@@ -141,7 +141,7 @@ func quoted(names []string) string {
 
 // check tries the topology of each virtual host on an empty broker in memory.
 func (c *Config) check(ctx context.Context) (err error) {
-	empty, err := bourse.NewBroker(ctx, bourse.Options{})
+	empty, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	if err != nil {
 		return err
 	}

@@ -91,7 +91,7 @@ func TestActivityTimeToConfirm(t *testing.T) {
 
 func TestActivityTimeOfHandlers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		defer b.Close()
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", MaxRetries: bourse.NoRetry}))

@@ -27,7 +27,7 @@ import (
 func inBubble(t *testing.T, opts bourse.WorkOptions, bodies []string, h func(t *testing.T, b *bourse.Broker, ctx context.Context,
 	d *bourse.Delivery, end func()) error) (after bourse.QueueStats) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: 3 * time.Minute}))
 		send(t, b, "q", bodies...)
@@ -228,7 +228,7 @@ func (e *crammedEngine) Open(ctx context.Context, logNumber uint64, m engine.Mac
 // An extension that finds the disk full is retried before the ack deadline.
 func TestAutoExtendOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		local, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
+		local, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: new(storage.MemFS), SegmentBytes: 1 << 20})
 		require.NoError(t, err)
 		e := &crammedEngine{Engine: local}
 		b, err := bourse.NewBroker(ctx, bourse.Options{Engine: e})
@@ -257,7 +257,7 @@ func TestAutoExtendOnAFullDisk(t *testing.T) {
 // A Work that is stopping keeps extending its running jobs until its grace period is over.
 func TestAutoExtendInTheGrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: time.Minute}))
 		send(t, b, "q", "a")
@@ -277,7 +277,7 @@ func TestAutoExtendInTheGrace(t *testing.T) {
 // Extensions continue in the last second of a Work too, so a handler that ignores its context costs its message no retry.
 func TestAutoExtendToTheEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: 100 * time.Millisecond}))
 		send(t, b, "q", "a")
@@ -298,7 +298,7 @@ func TestAutoExtendToTheEnd(t *testing.T) {
 func TestAutoExtendFollowsAnUpdate(t *testing.T) {
 	for _, deadline := range []time.Duration{time.Minute, 5 * time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
-			b, err := bourse.NewBroker(ctx, bourse.Options{})
+			b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 			require.NoError(t, err)
 			require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: time.Hour}))
 			stop, end := context.WithCancel(ctx)
@@ -359,7 +359,7 @@ func TestLargePrefetchGoesInSteps(t *testing.T) {
 // More messages expire at once than one command can remove. None of the remaining ones is delivered.
 func TestManyExpiredAreNotDelivered(t *testing.T) {
 	clock := &silentTimers{bourse.NewTestClock(time.Now())}
-	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, b.Close()) }()
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", TTL: time.Minute}))

@@ -28,7 +28,7 @@ import (
 func blocking(t *testing.T, test func(t *testing.T, b *bourse.Broker)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		defer func() { require.NoError(t, b.Close()) }()
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", MaxMessages: 2, Overflow: bourse.Block}, bourse.Queue{Name: "other"},
@@ -156,7 +156,7 @@ func TestBlockAllGiveUp(t *testing.T) {
 // is admitted.
 func TestBlockLargeFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", MaxBytes: 1000, Overflow: bourse.Block}))
 		send(t, b, "q", string(make([]byte, 300)), string(make([]byte, 500)))

@@ -382,7 +382,7 @@ func TestRestoreCutOff(t *testing.T) {
 
 func TestBackupRefused(t *testing.T) {
 	noLeaks(t)
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	require.NoError(t, err)
 	over, cancel := context.WithCancel(ctx)
 	cancel()
@@ -392,7 +392,7 @@ func TestBackupRefused(t *testing.T) {
 	require.NoError(t, b.Backup(ctx, io.Discard), "of a broker in memory")
 	require.NoError(t, b.Close())
 	require.ErrorIs(t, b.Backup(ctx, io.Discard), bourse.ErrClosed)
-	e, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
+	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: new(storage.MemFS), SegmentBytes: 1 << 20})
 	require.NoError(t, err)
 	b, err = bourse.NewBroker(ctx, bourse.Options{Engine: brokertest.PerQueue(e)})
 	require.NoError(t, err)

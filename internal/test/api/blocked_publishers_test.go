@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
@@ -25,7 +26,7 @@ import (
 func withBlockedPublishers(t *testing.T, opts bourse.Options, test func(t *testing.T, b *bourse.Broker, waiting []*bourse.Confirm)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, opts)
+		b, err := bourse.NewBroker(ctx, brokertest.Defaults(opts))
 		require.NoError(t, err)
 		defer func() { require.NoError(t, b.Close()) }()
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", MaxMessages: 2, Overflow: bourse.Block}, bourse.Queue{Name: "other"},

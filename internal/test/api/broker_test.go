@@ -686,7 +686,7 @@ func TestCloseDuringEverything(t *testing.T) {
 // Many goroutines wait in Next of one subscription. Each message wakes one, and the end of the subscription wakes all.
 func TestManyWaitForNext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 		s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{})

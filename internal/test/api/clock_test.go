@@ -321,7 +321,7 @@ func (readingClock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 // The results of time.Now carry both the monotonic and the wall-clock time.
 func TestClockOfAProgram(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{Clock: readingClock{}})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: readingClock{}})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Delay: time.Hour}))

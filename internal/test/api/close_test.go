@@ -27,7 +27,7 @@ import (
 // Subscription.Close waited for a detach that Broker.Close had already done.
 func TestSubscriptionCloseAfterBroker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 		s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
@@ -149,7 +149,7 @@ func TestKnownOutcomeWins(t *testing.T) {
 // blocked although the buffer had a message.
 func TestLeavingWakesAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 		s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
@@ -190,7 +190,7 @@ func (c *endsAfterWait) Err() error {
 func TestBubblesShareNothing(t *testing.T) {
 	for range 3 {
 		synctest.Test(t, func(t *testing.T) {
-			b, err := bourse.NewBroker(ctx, bourse.Options{})
+			b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 			require.NoError(t, err)
 			require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 			send(t, b, "q", "a", "b", "c")
@@ -264,7 +264,7 @@ func TestTimestampOutOfRange(t *testing.T) {
 // message waits for a handler.
 func TestHandlerEndsAtDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: 10 * time.Second}))
 		send(t, b, "q", "first", "second")
@@ -323,7 +323,7 @@ func TestGivingUpLetsOthersIn(t *testing.T) {
 func TestWorkTellsCloseFromShutdown(t *testing.T) {
 	for i := range 100 {
 		synctest.Test(t, func(t *testing.T) {
-			b, err := bourse.NewBroker(ctx, bourse.Options{})
+			b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 			require.NoError(t, err)
 			require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 			worked := make(chan error, 1)

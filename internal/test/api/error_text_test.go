@@ -95,7 +95,7 @@ func TestErrorsNameThePackage(t *testing.T) {
 	require.NoError(t, err)
 	d := next(t, s)
 
-	other, err := bourse.NewBroker(ctx, bourse.Options{})
+	other, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	require.NoError(t, err)
 	require.NoError(t, other.Close())
 	for _, ctx := range []context.Context{ctx, ended} {
@@ -144,7 +144,7 @@ func TestErrorsNameThePackage(t *testing.T) {
 	prefixed(t, "NewLocalEngine", err)
 	_, err = bourse.NewBroker(ctx, bourse.Options{Dir: "error_text_test.go"})
 	prefixed(t, "NewBroker in a file", err)
-	_, err = bourse.NewBroker(ctx, bourse.Options{MemoryLimit: 1})
+	_, err = bourse.NewBroker(ctx, bourse.Options{InMemory: true, MemoryLimit: 1})
 	prefixed(t, "NewBroker", err)
 	prefixed(t, "Restore", bourse.Restore(dir, strings.NewReader("")))
 }

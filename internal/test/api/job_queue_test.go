@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 )
 
@@ -83,7 +84,7 @@ func TestBurnedRetriesWarnOnce(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				log := new(logged)
 				opts := bourse.Options{Logger: slog.New(slog.NewTextHandler(log, nil))}
-				b, err := bourse.NewBroker(ctx, opts)
+				b, err := bourse.NewBroker(ctx, brokertest.Defaults(opts))
 				require.NoError(t, err)
 				if c.remote {
 					b, err = remotetest.Through(b, opts)

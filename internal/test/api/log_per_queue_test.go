@@ -155,7 +155,7 @@ func (notLed) Propose(engine.Proposal) error { return bourse.ErrNotLeader }
 // If one queue has stored a message and another has not, the outcome is unknown.
 func TestPublishToSomeOfItsQueues(t *testing.T) {
 	ctx := context.Background()
-	e, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
+	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: new(storage.MemFS), SegmentBytes: 1 << 20})
 	require.NoError(t, err)
 	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: elsewhere{perQueue{e}, topology.OwnLog(model.ParkingID + 2)}})
 	require.NoError(t, err)
@@ -387,7 +387,7 @@ func mustStats(t *testing.T, b *bourse.Broker, queue string) bourse.QueueStats {
 
 func TestAtomicShardPerQueue(t *testing.T) {
 	ctx := context.Background()
-	e, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
+	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: new(storage.MemFS), SegmentBytes: 1 << 20})
 	require.NoError(t, err)
 	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: perQueue{e}})
 	require.NoError(t, err)

@@ -72,7 +72,7 @@ func TestDeathsAreLogged(t *testing.T) {
 // A wave of deaths logs a line for each of the first few, then one count per minute, and a last count at Close.
 func TestManyDeathsAreCounted(t *testing.T) {
 	l, clock := new(logged), newClock()
-	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock, Logger: slog.New(slog.NewTextHandler(l, nil))})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock, Logger: slog.New(slog.NewTextHandler(l, nil))})
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 	die := func(n int) {
@@ -263,7 +263,7 @@ func cramp(t *testing.T, b *bourse.Broker) {
 func TestLogHandlerPublishes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var at atomic.Pointer[bourse.Broker]
-		b, err := bourse.NewBroker(ctx, bourse.Options{Logger: slog.New(handling(func(text string) {
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Logger: slog.New(handling(func(text string) {
 			if b := at.Load(); b != nil {
 				_ = b.Publish(ctx, bourse.Message{RoutingKey: "alerts", Body: []byte(text)})
 			}
@@ -290,7 +290,7 @@ func TestLogHandlerCloses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var at atomic.Pointer[bourse.Broker]
 		closed := make(chan error, 1)
-		b, err := bourse.NewBroker(ctx, bourse.Options{Logger: slog.New(handling(func(text string) {
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Logger: slog.New(handling(func(text string) {
 			if b := at.Load(); b != nil && text == noRoom {
 				closed <- b.Close()
 			}
@@ -379,7 +379,7 @@ func (s slowly) Handle(ctx context.Context, r slog.Record) error {
 func TestLogHandlerPanics(t *testing.T) {
 	l := new(logged)
 	text := slog.NewTextHandler(l, nil)
-	b, err := bourse.NewBroker(ctx, bourse.Options{Logger: slog.New(panicky{text})})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Logger: slog.New(panicky{text})})
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, cramped...))
 	cramp(t, b)

@@ -124,7 +124,7 @@ func BenchmarkDrain(b *testing.B) {
 // Unbatched calls of Publish that share a context get their own outcomes, and give up when the context ends.
 func TestPublishersShareAContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(context.Background(), bourse.Options{})
+		b, err := bourse.NewBroker(context.Background(), bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		defer func() { require.NoError(t, b.Close()) }()
 		const publishers, room = 128, 5000

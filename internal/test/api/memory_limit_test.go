@@ -34,7 +34,7 @@ var quarterBody = make([]byte, quarter)
 func narrow(t *testing.T, test func(t *testing.T, b *bourse.Broker), ds ...bourse.Declaration) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{MemoryLimit: leastMemory})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, MemoryLimit: leastMemory})
 		require.NoError(t, err)
 		defer func() {
 			require.NoError(t, b.Close())
@@ -277,7 +277,7 @@ func TestMemoryLimitWakes(t *testing.T) {
 
 func TestMemoryLimitCloses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{MemoryLimit: leastMemory})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, MemoryLimit: leastMemory})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "t", Transient: true}, bourse.Queue{Name: "d"}))
 		stuff(t, b, "t")

@@ -151,7 +151,7 @@ func TestMinFreeDiskDefault(t *testing.T) {
 	require.EqualValues(t, -1, inspect.Stats(t, b).Storage.DiskFree)
 	require.NoError(t, b.Close())
 
-	b, err := bourse.NewBroker(ctx, bourse.Options{MinFreeDisk: math.MaxInt64}) // in memory
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, MinFreeDisk: math.MaxInt64})
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 	require.NoError(t, b.Close())

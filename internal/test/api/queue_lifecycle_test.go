@@ -234,7 +234,7 @@ func TestExpiryWhereMetadataIsLedElsewhere(t *testing.T) {
 // A call that finds the log of a transient queue closed reports that the queue is gone. A publish that also has other targets succeeds.
 func TestTransientLogIsGone(t *testing.T) {
 	ctx := context.Background()
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, bourse.Exchange{Name: "e", Kind: bourse.Fanout}, bourse.Queue{Name: "kept"},
 		bourse.Queue{Name: "q", Transient: true},
@@ -262,7 +262,7 @@ func TestTransientLogIsGone(t *testing.T) {
 // A Declare that finds a queue being auto-deleted completes the deletion, and creates a new queue.
 func TestDeclareEndsWhatWasLeft(t *testing.T) {
 	ctx := context.Background()
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	require.NoError(t, err)
 	privateAs[interface{ Stop() }](nodeOf(b).Replicas, "Expirer", "TaskQueue").Stop()
 	q := bourse.Queue{Name: "q", Transient: true, AutoDelete: true}

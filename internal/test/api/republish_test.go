@@ -70,7 +70,7 @@ func TestPublishWhatWasDelivered(t *testing.T) {
 
 func (c circling) goRound(t *rapid.T) {
 	clock := newClock()
-	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, b.Close()) }()
 	require.NoError(t, b.Declare(ctx, append([]bourse.Declaration{c.queue}, c.also...)...))

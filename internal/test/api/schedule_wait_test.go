@@ -110,7 +110,7 @@ func TestScheduleWaitOption(t *testing.T) {
 	require.Len(t, d.ran(1), 1)
 
 	for _, wrong := range []time.Duration{-2, bourse.MaxDelay + 1} {
-		_, err := bourse.NewBroker(ctx, bourse.Options{ScheduleWait: wrong})
+		_, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, ScheduleWait: wrong})
 		require.ErrorIs(t, err, bourse.ErrInvalid)
 		require.ErrorContains(t, err, "Options.ScheduleWait")
 	}

@@ -97,7 +97,7 @@ func TestSemanticsDeclareCountsWhereItLeads(t *testing.T) {
 
 // No command processes thousands of bindings itself.
 func TestLongDeclareAndDeleteAreDrafted(t *testing.T) {
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, b.Close()) }()
 	ds := []bourse.Declaration{bourse.Exchange{Name: "x", Kind: bourse.Topic}, bourse.Queue{Name: "q"}}

@@ -68,7 +68,7 @@ var poisons = []struct {
 // poisoned returns how many other jobs finish in a given time beside a job that fails by fail, and how many of them had a failure.
 func poisoned(t *testing.T, p place, queue bourse.Queue, length time.Duration, fail poison) (ended, failed int64) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		queue.Name = "q"
 		require.NoError(t, b.Declare(ctx, queue))

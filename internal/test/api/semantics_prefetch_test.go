@@ -109,7 +109,7 @@ func TestSemanticsSlowConsumerLosesNothing(t *testing.T) {
 	for _, prefetch := range []int{0, 10, bourse.MaxPrefetch} {
 		t.Run(fmt.Sprint("prefetch=", prefetch), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b, err := bourse.NewBroker(ctx, bourse.Options{})
+				b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 				require.NoError(t, err)
 				require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: 200 * time.Millisecond, MaxRetries: 2}))
 				ms := make([]bourse.Message, n)

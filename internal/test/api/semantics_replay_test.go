@@ -272,7 +272,7 @@ func (c watchedClock) Now() time.Time {
 // Rate spreads the moves evenly over the broker's time, whatever the number.
 func TestSemanticsReplayRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 		die(t, b, "q", "1", "2", "3", "4", "5")

@@ -23,6 +23,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
+	"github.com/boursemq/bourse/storage"
 )
 
 // fires drains queue and returns the IDs of its messages.
@@ -292,7 +293,7 @@ func TestSemanticsScheduleUnroutable(t *testing.T) {
 // With a log for each queue, a run reaches all its queues under one ID.
 func TestSemanticsScheduleOverShards(t *testing.T) {
 	clock := newClock()
-	local, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
+	local, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: new(storage.MemFS), SegmentBytes: 1 << 20})
 	require.NoError(t, err)
 	b := open(t, bourse.Options{Clock: clock, Engine: brokertest.PerQueue(local)}, bourse.Queue{Name: "one"}, bourse.Queue{Name: "two"},
 		bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Binding{Exchange: "all", Queue: "one"},
@@ -325,7 +326,7 @@ func TestSemanticsScheduleToTransientQueues(t *testing.T) {
 // A run that meets a full disk is late, but not lost.
 func TestSemanticsScheduleOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		local, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
+		local, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: new(storage.MemFS), SegmentBytes: 1 << 20})
 		require.NoError(t, err)
 		e := &crammedEngine{Engine: local}
 		b, err := bourse.NewBroker(ctx, bourse.Options{Engine: e})
@@ -351,7 +352,7 @@ func TestSemanticsScheduleOnAFullDisk(t *testing.T) {
 // the full queue.
 func TestSemanticsScheduleToAFullQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		ds := []bourse.Declaration{
 			bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Queue{Name: "kept"}, bourse.Queue{Name: "memory", Transient: true},
@@ -388,7 +389,7 @@ func TestSemanticsScheduleToAFullQueue(t *testing.T) {
 // With the system clock, a schedule runs at its times and does not poll in between.
 func TestSemanticsScheduleBySystemClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"},
 			bourse.Schedule{Name: "s", Cron: "*/10 * * * * *", Message: bourse.Message{RoutingKey: "q"}}))
@@ -489,7 +490,7 @@ func TestSemanticsUpdateScheduleThatIsDue(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b, err := bourse.NewBroker(ctx, bourse.Options{})
+				b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 				require.NoError(t, err)
 				require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "full", MaxMessages: 1}, bourse.Queue{Name: "q"},
 					bourse.Schedule{Name: "s", Every: time.Minute, Message: bourse.Message{RoutingKey: "full"}}))
@@ -515,7 +516,7 @@ func TestSemanticsUpdateScheduleThatIsDue(t *testing.T) {
 // the second run has replaced the first, which comes back with CatchUpAll.
 func TestSemanticsUpdateScheduleThatIsHalfDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		s := bourse.Schedule{Name: "s", Every: time.Hour, CatchUp: bourse.CatchUpOne, Message: bourse.Message{Exchange: "all"}}
 		require.NoError(t, b.Declare(ctx, s, bourse.Exchange{Name: "all", Kind: bourse.Fanout},

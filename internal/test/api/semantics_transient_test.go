@@ -91,7 +91,7 @@ func TestTransientMessageIsGone(t *testing.T) {
 func TestTransientMessageMerged(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		clock := newClock()
-		b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock})
 		require.NoError(t, err)
 		defer func() { require.NoError(t, b.Close()) }()
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", Priorities: 3}))

@@ -73,7 +73,7 @@ func TestDrain(t *testing.T) {
 	for name, transient := range map[string]bool{"durable": false, "transient": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b, err := bourse.NewBroker(ctx, bourse.Options{})
+				b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 				require.NoError(t, err)
 				require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: time.Minute}))
 				for i := range 6 {
@@ -117,7 +117,7 @@ func TestDrain(t *testing.T) {
 // Drain wakes a blocked Next, and also requeues the messages behind an unreadable one in a batch.
 func TestDrainEndsWhoWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 		s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
@@ -157,7 +157,7 @@ func TestDrainIsCutShort(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b, err := bourse.NewBroker(ctx, bourse.Options{})
+				b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 				require.NoError(t, err)
 				require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 				send(t, b, "q", "a", "b")
@@ -241,7 +241,7 @@ func TestHandlersThatStopWithTheirWork(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var log logbook
-				b, err := bourse.NewBroker(ctx, bourse.Options{Logger: log.logger()})
+				b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Logger: log.logger()})
 				require.NoError(t, err)
 				require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", Retry: bourse.Backoff{Min: time.Second, Max: time.Second}}))
 				send(t, b, "q", "stops", "goes on")

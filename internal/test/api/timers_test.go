@@ -28,7 +28,7 @@ type passing func(d time.Duration)
 func bothClocks(t *testing.T, q bourse.Queue, test func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, pass passing)) {
 	t.Run("system", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			b, err := bourse.NewBroker(ctx, bourse.Options{})
+			b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 			require.NoError(t, err)
 			require.NoError(t, b.Declare(ctx, q))
 			test(t, b, nil, elapse)
@@ -257,7 +257,7 @@ func TestAdvancePastGrace(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				clock := newClock()
-				b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+				b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock})
 				require.NoError(t, err)
 				defer elapse(c.cleanup) // the handler must end before the bubble
 				defer func() { assert.NoError(t, b.Close()) }()

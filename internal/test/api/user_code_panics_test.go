@@ -131,7 +131,7 @@ func TestErrorsOfHandlersThatPanic(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var log logbook
-			b, err := bourse.NewBroker(ctx, bourse.Options{Logger: log.logger()})
+			b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Logger: log.logger()})
 			require.NoError(t, err)
 			require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", MaxRetries: 2}))
 			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", ID: "job-7"}))
@@ -178,7 +178,7 @@ func (c hostileContext) Value(key any) any { c.ended(); return c.Context.Value(k
 func TestWorkWithAContextThatPanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log logbook
-		b, err := bourse.NewBroker(ctx, bourse.Options{Logger: log.logger()})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Logger: log.logger()})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 		hostile := hostileContext{ctx, make(chan struct{})}
@@ -203,7 +203,7 @@ func TestWorkWithAContextThatPanics(t *testing.T) {
 // If a filter panics, only the message that it was called for stays behind.
 func TestFiltersThatPanic(t *testing.T) {
 	var log logbook
-	b, err := bourse.NewBroker(ctx, bourse.Options{Logger: log.logger()})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Logger: log.logger()})
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 	for _, id := range []string{"1", "2", "3"} {

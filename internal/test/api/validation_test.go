@@ -17,8 +17,10 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
+	"github.com/boursemq/bourse/storage"
 )
 
 // refusal is one row: call must return an error that matches is and whose text has all of says.
@@ -728,7 +730,7 @@ func TestUnroutableIsCounted(t *testing.T) {
 
 func TestClosedRefuses(t *testing.T) {
 	noLeaks(t)
-	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 	send(t, b, "q", "a")
@@ -760,7 +762,7 @@ func TestClosedRefuses(t *testing.T) {
 
 func TestOptionsRefused(t *testing.T) {
 	noLeaks(t)
-	e, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
+	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: new(storage.MemFS), SegmentBytes: 1 << 20})
 	require.NoError(t, err)
 	many := func(set func(*bourse.Options, int), values ...int) (all []bourse.Options) {
 		for _, n := range values {
@@ -782,14 +784,14 @@ func TestOptionsRefused(t *testing.T) {
 		"Options.Engine":          {{Dir: "somewhere", Engine: e}},
 	} {
 		for _, o := range bad {
-			b, err := bourse.NewBroker(ctx, o)
+			b, err := bourse.NewBroker(ctx, brokertest.Defaults(o))
 			require.Nil(t, b)
 			var invalid *bourse.InvalidError
 			require.ErrorAs(t, err, &invalid)
 			require.Equal(t, field, invalid.Field)
 		}
 	}
-	_, err = bourse.NewBroker(ctx, bourse.Options{MaxQueues: -1, MaxBindings: -1})
+	_, err = bourse.NewBroker(ctx, bourse.Options{InMemory: true, MaxQueues: -1, MaxBindings: -1})
 	require.ErrorContains(t, err, "Options.MaxQueues")
 	require.ErrorContains(t, err, "Options.MaxBindings")
 
@@ -799,7 +801,7 @@ func TestOptionsRefused(t *testing.T) {
 
 	ended, cancel := context.WithCancel(ctx)
 	cancel()
-	_, err = bourse.NewBroker(ended, bourse.Options{})
+	_, err = bourse.NewBroker(ended, bourse.Options{InMemory: true})
 	require.ErrorIs(t, err, context.Canceled)
 
 	dir := t.TempDir()

@@ -109,7 +109,7 @@ func TestExtendMovesTheHandlersContext(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b, err := bourse.NewBroker(ctx, bourse.Options{})
+				b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 				require.NoError(t, err)
 				require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: 10 * time.Second}))
 				send(t, b, "q", "a")
@@ -146,7 +146,7 @@ func TestHandlersContextAskedLate(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b, err := bourse.NewBroker(ctx, bourse.Options{})
+				b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 				require.NoError(t, err)
 				require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: 10 * time.Second}))
 				send(t, b, "q", "a")
@@ -242,7 +242,7 @@ func TestTypedHandler(t *testing.T) {
 
 func TestWorkConcurrency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 		for i := range 100 {
@@ -307,7 +307,7 @@ func TestShutdownDrains(t *testing.T) {
 
 func TestShutdownGivesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 		send(t, b, "q", "1")

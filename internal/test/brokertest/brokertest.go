@@ -4,7 +4,9 @@
 package brokertest
 
 import (
+	"cmp"
 	"context"
+	"log/slog"
 	"runtime"
 	"slices"
 	"testing"
@@ -55,11 +57,18 @@ func firing(t require.TestingT, b *bourse.Broker, clock *bourse.TestClock) bool 
 	return clock != nil && slices.ContainsFunc(inspect.Stats(t, b).Schedules, due)
 }
 
-// Open opens a broker and declares ds. The broker is closed at the end of the test.
+// Defaults fills in what most tests want: a broker in memory unless opts names a storage, and no log unless it has a Logger.
+func Defaults(opts bourse.Options) bourse.Options {
+	opts.InMemory = opts.Dir == "" && opts.Engine == nil
+	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
+	return opts
+}
+
+// Open opens a broker with Defaults, and declares ds. The broker is closed at the end of the test.
 func Open(t testing.TB, opts bourse.Options, ds ...bourse.Declaration) *bourse.Broker {
 	t.Helper()
 	testenv.NoLeaks(t)
-	b, err := bourse.NewBroker(ctx, opts)
+	b, err := bourse.NewBroker(ctx, Defaults(opts))
 	require.NoError(t, err)
 	b, err = Wrap(b, opts)
 	require.NoError(t, err)

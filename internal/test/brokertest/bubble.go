@@ -14,7 +14,7 @@ import (
 // Bubble runs f in a synctest bubble, with a broker in memory.
 func Bubble(t *testing.T, opts bourse.Options, ds []bourse.Declaration, f func(t *testing.T, b *bourse.Broker)) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, opts)
+		b, err := bourse.NewBroker(ctx, Defaults(opts))
 		require.NoError(t, err)
 		defer func() { require.NoError(t, b.Shutdown(ctx)) }()
 		require.NoError(t, b.Declare(ctx, ds...))

@@ -85,7 +85,7 @@ func (w *world) passUntil(at time.Time) { w.pass(at.Sub(w.now())) }
 
 func (w *world) start() {
 	opts := bourse.Options{Clock: &w.clock, Engine: brokertest.OnFS(w, w.disk), Logger: slog.New(slog.DiscardHandler)}
-	b, err := bourse.NewBroker(ctx, opts)
+	b, err := bourse.NewBroker(ctx, brokertest.Defaults(opts))
 	require.NoError(w, err)
 	w.b = b
 	if w.onStart != nil {

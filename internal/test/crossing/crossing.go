@@ -60,7 +60,7 @@ type world struct {
 
 // undisturbed returns, for each queue, what is seen of messages that take no detour.
 func (w *world) undisturbed() (all []observed) {
-	b, err := bourse.NewBroker(w.ctx, bourse.Options{})
+	b, err := bourse.NewBroker(w.ctx, bourse.Options{InMemory: true})
 	require.NoError(w, err)
 	defer func() { require.NoError(w, b.Close()) }()
 	plain := &world{T: w.T, ctx: w.ctx, b: b, start: w.start}

@@ -58,7 +58,7 @@ func newWorld(t *testing.T) *world {
 }
 
 func (w *world) open(opts bourse.Options) *bourse.Broker {
-	b, err := bourse.NewBroker(w.Context(), opts)
+	b, err := bourse.NewBroker(w.Context(), brokertest.Defaults(opts))
 	require.NoError(w, err)
 	w.Cleanup(func() { require.NoError(w, b.Close()) })
 	return b

@@ -13,11 +13,12 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/buckettest"
+	"github.com/boursemq/bourse/storage"
 )
 
 func TestInvalidOptions(t *testing.T) {
 	bucket, dir := buckettest.New(), t.TempDir()
-	e, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
+	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: new(storage.MemFS), SegmentBytes: 1 << 20})
 	require.NoError(t, err)
 	for name, opts := range map[string]bourse.Options{
 		"no directory":      {Offsite: bourse.Offsite{Bucket: bucket}},

@@ -54,7 +54,7 @@ func (f *fixture) logger() *slog.Logger { return slog.New(slog.NewTextHandler(&f
 func (f *fixture) open() {
 	var err error
 	opts := bourse.Options{Engine: brokertest.OnFS(f, f.disk), Logger: f.logger()}
-	f.b, err = bourse.NewBroker(f.Context(), opts)
+	f.b, err = bourse.NewBroker(f.Context(), brokertest.Defaults(opts))
 	require.NoError(f, err)
 }
 

@@ -55,7 +55,7 @@ func (h *host) open() {
 	h.opts.Engine, err = bourse.NewLocalEngine("data", bourse.LocalOptions{FS: h.fs, SegmentBytes: 256 << 10, MinFreeDisk: minFree})
 	h.ok(err)
 	h.opts.Compression = bourse.CompressOff
-	h.Broker, err = bourse.NewBroker(h.ctx, h.opts)
+	h.Broker, err = bourse.NewBroker(h.ctx, brokertest.Defaults(h.opts))
 	h.ok(err)
 }
 

@@ -25,7 +25,7 @@ func TestAnOutageBlocksNoOtherQueue(t *testing.T) {
 	const jobs = 250_000
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
-		b, err := bourse.NewBroker(ctx, bourse.Options{MemoryLimit: 16 << 20})
+		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, MemoryLimit: 16 << 20})
 		require.NoError(t, err)
 		defer func() { require.NoError(t, b.Close()) }()
 		require.NoError(t, b.Declare(ctx, bourse.JobQueue("mail"), bourse.JobQueue("other")))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/storage"
 )
 
 // Resizer is node 1 of a fake cluster. Its log is in memory. It has the voters 1 to 3, of which 3 is down, and the spare 4. Node N has the
@@ -24,7 +25,7 @@ type Resizer struct {
 
 // New returns an engine for Options.Engine.
 func New(t testing.TB) *Resizer {
-	e, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
+	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: new(storage.MemFS), SegmentBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}

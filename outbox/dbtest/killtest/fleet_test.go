@@ -88,7 +88,7 @@ func newFleet(t *testing.T, d *databases.Database, s setup, seed uint64) *fleet 
 }
 
 func (f *fleet) serveBroker() {
-	b, err := bourse.NewBroker(f.t.Context(), bourse.Options{})
+	b, err := bourse.NewBroker(f.t.Context(), bourse.Options{InMemory: true})
 	require.NoError(f.t, err)
 	f.t.Cleanup(func() { b.Close() })
 	s, err := remote.NewServer(b, remote.ServerOptions{Lease: time.Second})

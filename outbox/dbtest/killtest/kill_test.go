@@ -102,7 +102,7 @@ func newRun(t *testing.T, d *databases.Database, s setup, seed uint64) *run {
 		_, err := db.Exec(statement)
 		require.NoError(t, err)
 	}
-	b, err := bourse.NewBroker(t.Context(), bourse.Options{})
+	b, err := bourse.NewBroker(t.Context(), bourse.Options{InMemory: true})
 	require.NoError(t, err)
 	defer b.Close()
 	box, err := outbox.New(db, b, outbox.Options{Dialect: d.Dialect})

@@ -420,7 +420,7 @@ func runCases(t *testing.T, prefix string, v variant, names []string, all ...*bo
 func TestSemantics(t *testing.T) {
 	t.Parallel()
 	simulateCase(t, "one process", func(t *testing.T) {
-		b, err := bourse.NewBroker(ctxOf(t), bourse.Options{})
+		b, err := bourse.NewBroker(ctxOf(t), bourse.Options{InMemory: true})
 		newCallers(t).ok(err)
 		defer b.Close()
 		runSemantics(t, b)
