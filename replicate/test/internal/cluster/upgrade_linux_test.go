@@ -3,7 +3,6 @@ package cluster
 import (
 	"bufio"
 	"encoding/json"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -75,12 +74,9 @@ func buildReleases(t *testing.T) (before, now string, added []engine.Feature) {
 	t.Setenv("GOWORK", "off") // a tagged release has a go.work, with which go refuses -modfile
 	modules := t.TempDir()
 	runTool(t, moduleRoot, "cp", "go.mod", "go.sum", modules)
-	runTool(t, ".", "cp", "testdata/upgrade/main.go", "testdata/upgrade/tagged.go", modules)
+	runTool(t, ".", "cp", "testdata/upgrade/main.go", "testdata/upgrade/recorded.go", modules)
 	added = featuresAfter(t, tree)
-	sources := []string{filepath.Join(modules, "main.go")}
-	if !slices.Contains(added, engine.FeatureTaggedState) {
-		sources = append(sources, filepath.Join(modules, "tagged.go"))
-	}
+	sources := []string{filepath.Join(modules, "main.go"), filepath.Join(modules, "recorded.go")}
 	before = filepath.Join(modules, "before")
 	now = filepath.Join(modules, "now")
 	for binary, from := range map[string]string{before: filepath.Join(tree, "replicate"), now: moduleRoot} {
@@ -93,11 +89,11 @@ func buildReleases(t *testing.T) (before, now string, added []engine.Feature) {
 // featuresAfter returns the features that the release in tree does not know, oldest first. Right after a release there are none.
 func featuresAfter(t *testing.T, tree string) []engine.Feature {
 	source, err := os.ReadFile(filepath.Join(tree, "engine", "features.go"))
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err != nil {
 		t.Fatal(err)
 	}
 	added := slices.DeleteFunc(engine.Features(), func(f engine.Feature) bool {
-		return f == engine.FeatureAnyNode || strings.Contains(string(source), strconv.Quote(string(f))) // any_node is older than the file
+		return strings.Contains(string(source), strconv.Quote(string(f)))
 	})
 	t.Logf("the upgrade starts the features %v", added)
 	return added
@@ -254,23 +250,13 @@ func (u *upgrading) heldBack(node int, added []engine.Feature, members ...int) {
 		u.answers(node, "lacking "+string(feature), fmt.Sprint(members))
 	}
 	u.answers(node, "features", fmt.Sprint(all[:len(all)-len(added)]))
-	if !slices.Contains(added, engine.FeatureJobRules) {
-		return
-	}
-	var names []string
-	for _, member := range members {
-		names = append(names, fmt.Sprint("node ", member))
-	}
-	u.answers(node, "version", "not upgraded or not running: "+strings.Join(names, ", "))
-	u.answers(node, "twice", "2 <nil>")
 }
 
-// upgraded checks at a node that the cluster has started all features.
+// upgraded checks at a node that the cluster has started all features, and that the backlog and the history can be read.
 func (u *upgrading) upgraded(node int) {
 	u.Helper()
 	u.answers(node, "features", fmt.Sprint(engine.Features()))
-	u.answers(node, "version", "<nil>")
-	u.answers(node, "twice", "1 <nil>")
+	u.answers(node, "read", "<nil>")
 }
 
 func TestClusterUpgrade(t *testing.T) {
@@ -361,7 +347,7 @@ func (u *upgrading) rollBackTooLate(before, now string) {
 		u.until("node 1 is refused by name", func() bool { return n.said("node 1 is refused") })
 	}
 	u.serve(2, 3)
-	u.answers(2, "twice", "1 <nil>")
+	u.answers(2, "read", "<nil>")
 	u.kill(1)
 	if old.confirmed+old.done > 0 {
 		u.Errorf("the refused node has confirmed %d messages, and handled %d", old.confirmed, old.done)

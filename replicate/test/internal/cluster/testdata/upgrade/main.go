@@ -1,4 +1,4 @@
-// Command upgrade is the node of TestClusterUpgrade. It is built with an earlier release and with this one, so it uses only the API of
+// Command upgrade is the node of TestClusterUpgrade. It is built with the last release and with this one, so it uses only the API of
 // both. Its arguments are a replicate.Config as JSON and a prefix for message ids. It publishes and works until it is told to stop, reads
 // one request a line, and prints one event a line.
 package main
@@ -11,12 +11,12 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"reflect"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate"
 )
 
@@ -28,12 +28,6 @@ var (
 		{Name: "rated", MaxRetries: 1000, Rate: bourse.Rate{Deliveries: 1000, Per: time.Second, Burst: 200}},
 		{Name: "kept", MaxRetries: 1000},
 	}
-)
-
-// tagged.go sets these, if it is built.
-var (
-	laterLoad = func(_, _ context.Context, _ *bourse.Broker, _ string) {}
-	laterRead = func(context.Context, *bourse.Broker) error { return nil }
 )
 
 func must(err error) {
@@ -56,7 +50,7 @@ func main() {
 	load, calm := context.WithCancel(ctx)
 	var publishers sync.WaitGroup
 	publishers.Go(func() {
-		for b.Declare(ctx, queues[0], queues[1], queues[2], bourse.Queue{Name: "twice", Dedup: dedup}) != nil {
+		for b.Declare(ctx, queues[0], queues[1], queues[2]) != nil {
 			time.Sleep(10 * time.Millisecond)
 		}
 		_, err := b.StartWorkQueues(ctx, map[string]int{"jobs": 1, "rated": 1}, handle, bourse.WorkOptions{Concurrency: 8})
@@ -64,36 +58,17 @@ func main() {
 		for _, q := range queues {
 			publishers.Go(func() { publish(load, b, q.Name) })
 		}
-		laterLoad(ctx, load, b, os.Args[2])
+		runRecordedJobs(ctx, load, b, os.Args[2])
 	})
 	for requests := bufio.NewScanner(os.Stdin); requests.Scan(); {
 		request, argument, _ := strings.Cut(requests.Text(), " ")
 		switch request {
-		case "features": // This and the next three use reflection, because the oldest release lacks the names.
-			fmt.Println("answer", reflect.ValueOf(node).MethodByName("Features").Call(nil)[0])
+		case "features":
+			fmt.Println("answer", node.Features())
 		case "lacking":
-			lacking := reflect.ValueOf(node).MethodByName("Lacking")
-			feature := reflect.ValueOf(argument).Convert(lacking.Type().In(0))
-			fmt.Println("answer", lacking.Call([]reflect.Value{feature})[0])
-		case "members":
-			members := reflect.ValueOf(node).MethodByName("Report").Call(nil)[0].FieldByName("Members")
-			var states []string
-			for _, m := range members.Seq2() {
-				states = append(states, m.FieldByName("State").String()+" "+m.FieldByName("Role").String()+m.FieldByName("Change").String())
-			}
-			fmt.Println("answer", states)
-		case "version":
-			var opts bourse.ReconcileOptions
-			reflect.ValueOf(&opts).Elem().FieldByName("Version").SetUint(1)
-			_, err := b.Reconcile(ctx, opts, queues[0])
-			fmt.Println("answer", err)
-		case "twice":
-			stored, err := enqueueTwice(ctx, b)
-			fmt.Println("answer", stored, err)
-		case "compact":
-			fmt.Println("answer", b.Compact(ctx))
+			fmt.Println("answer", node.Lacking(engine.Feature(argument)))
 		case "read":
-			fmt.Println("answer", errors.Join(readBacklog(ctx, b), laterRead(ctx, b)))
+			fmt.Println("answer", errors.Join(readBacklog(ctx, b), readRecordedJobs(ctx, b)))
 		case "drain":
 			calm()
 			publishers.Wait()
@@ -146,14 +121,4 @@ func readBacklog(ctx context.Context, b *bourse.Broker) error {
 		}
 	}
 	return nil
-}
-
-// enqueueTwice repeats an Enqueue with the id that it has generated, and returns how many messages that stores.
-func enqueueTwice(ctx context.Context, b *bourse.Broker) (int, error) {
-	id, err := b.Enqueue(ctx, "twice", bourse.Message{})
-	if err == nil {
-		_, err = b.Enqueue(ctx, "twice", bourse.Message{ID: id})
-	}
-	stored, purgeErr := b.Purge(ctx, "twice")
-	return int(stored), errors.Join(err, purgeErr)
 }

@@ -1,7 +1,6 @@
 package main
 
-// This file is part of both binaries if the earlier release has the feature tagged_state. It adds the state that only such a release can
-// hold: histories, long values, journals, flows and the controls of schedules.
+// This file adds histories, long values, journals, flows and the controls of schedules to the load.
 
 import (
 	"context"
@@ -14,11 +13,6 @@ import (
 	"github.com/boursemq/bourse/durable"
 	"github.com/boursemq/bourse/flow"
 )
-
-func init() {
-	laterLoad = runRecordedJobs
-	laterRead = readRecordedJobs
-}
 
 var (
 	longValue = strings.Repeat("long ", 100)
