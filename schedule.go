@@ -103,7 +103,7 @@ type ScheduleStats struct {
 	// Paused is set by Broker.PauseSchedule.
 	Paused bool
 	// Missed is the time of the first run that CatchUpSkip has skipped after the latest downtime. It is zero again a day later, or after
-	// Broker.RunSchedule. Close also clears it if an earlier release can read all declarations, so that it prevents no rollback.
+	// Broker.RunSchedule.
 	Missed time.Time
 }
 

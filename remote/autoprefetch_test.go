@@ -447,26 +447,3 @@ func TestWaitingJobsFollowTheirQueueAndTheirWork(t *testing.T) {
 		})
 	})
 }
-
-// An earlier release cannot replay the commands of a lookahead. Without them, Close writes no checkpoint of a backlog as large as this.
-func TestCloseLeavesNoLookaheadInTheLog(t *testing.T) {
-	inBubble(t, func(s *testServer) {
-		s.start(bourse.Queue{Name: "q"}, bourse.Queue{Name: "backlog"})
-		s.fill("backlog", 23_000, bourse.Message{})
-		require.NoError(s, s.b.Compact(ctx))
-		s.fill("q", 100, bourse.Message{})
-		w := s.distantWork(onlyQ, bourse.WorkOptions{})
-		w.commitsUntil(100)
-		w.stop()
-		require.NoError(s, w.worker.Wait(ctx))
-		brokertest.Elapse(time.Second)
-		checkpoints := func() []string {
-			names, err := s.disk.ReadDir("data")
-			require.NoError(s, err)
-			return slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".ckpt") })
-		}
-		before := checkpoints()
-		require.NoError(s, s.b.Close())
-		require.NotSubset(s, before, checkpoints())
-	})
-}

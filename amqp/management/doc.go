@@ -21,8 +21,7 @@
 //   - The message_stats of a virtual host and of the overview are sums over the queues, so a publish counts once for each queue that gets
 //     it. A queue's publish includes dead letters from other queues. Its deliver counts all deliveries, like deliver_get, and it has no
 //     get or deliver_no_ack.
-//   - The counts survive a restart, except redeliver: it starts at 0 in a single process, and in a cluster until the feature outages is
-//     enabled. It counts every delivery that has the flag redelivered, so also the wake-up of a durable job.
+//   - The counts survive a restart. redeliver counts every delivery that has the flag redelivered, so also the wake-up of a durable job.
 //   - A queue's arguments are derived from its settings, so those that repeat a default are left out. It has no policy, but
 //     effective_policy_definition has the settings that policies have changed. A queue from Go has the type classic.
 //   - A node is running if the node that answers can reach it, and partitions is always empty. mem_used is what counts against the memory

@@ -91,7 +91,7 @@ type QueueStats struct {
 
 	// NotDue is Oldest minus the lag. An earlier release does not send it, and its lag is then Oldest instead of 0.
 	NotDue time.Duration
-	// Redelivered is machine.Queue.Redelivered. It is not in Count, since it survives a restart only in a cluster.
+	// Redelivered is machine.Queue.Redelivered. It is not in Count, since old snapshots lack it.
 	Redelivered uint64
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"math"
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/storage"
@@ -54,13 +53,9 @@ const (
 
 // finalMark passes the log position for the last checkpoint to Close. The log gives out such a mark only on its own goroutine.
 type finalMark struct {
-	persistent bool        // fixed after Open: the directory outlives the engine, and may be written to
-	anySize    atomic.Bool // CheckpointAtClose was called
+	persistent bool // fixed after Open: the directory outlives the engine, and may be written to
 	asked      atomic.Pointer[chan storage.Mark]
 }
-
-// CheckpointAtClose makes Close write its checkpoint even if that is not cheap.
-func (e *Engine) CheckpointAtClose() { e.final.anySize.Store(true) }
 
 // take sends the mark to Close, if that waits for it. It runs between two batches.
 func (p *finalMark) take(store *storage.Log) {
@@ -82,9 +77,6 @@ func (e *Engine) writeFinalCheckpoint() {
 	tail := e.store.SinceCheckpoint()
 	stats := e.store.Stats()
 	limit := min(max(tail, finalCheckpointFree), finalCheckpointMax)
-	if e.final.anySize.Load() {
-		limit = math.MaxInt64
-	}
 	e.mu.Lock()
 	running := e.running
 	state := &checkpoint{}

@@ -48,7 +48,6 @@ func TestInterruptionIsRecordedOnlyIfAllReplicasDo(t *testing.T) {
 		s.settleEach(s.effects(EffectDeliver), model.Settle{Kind: model.SettleRelease, Failure: c.failure})
 		attempts := s.q.records.AttemptsOf(1)
 		require.Len(t, slices.Collect(attempts.All), c.attempts, "%+v", c)
-		require.Equal(t, c.attempts > 0, s.m.NeedsCheckpoint)
 		require.Zero(t, s.effects(EffectDeliver)[0].Failures)
 		for a := range attempts.All {
 			require.LessOrEqual(t, a.End, model.AttemptCancelled)

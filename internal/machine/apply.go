@@ -141,7 +141,6 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		if m.maySwitchTo(rules) {
 			m.SetRules(rules)
 		}
-		m.NeedsCheckpoint = m.NeedsCheckpoint || m.beyondAlone()
 	case model.CmdSkipNumbers:
 		out = m.applySkip(&r, out)
 	case model.CmdDeclare:

@@ -50,7 +50,6 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 		m.rules = max(m.rules, g.rules)
 		received = append(received, g.Receipts(model.Receipt{}, math.MaxInt)...)
 	}
-	m.rules = min(m.rules, RulesAlone)
 	m.Role = RoleAll
 	m.Shared = false
 	m.groupsPerNode = false

@@ -80,7 +80,6 @@ func (m *Machine) applyLeased(kind model.CommandKind, r *wire.Reader, out []Effe
 			out = m.advance(q, q.leave(c.Consumer, c.Failed, out))
 		}
 	}
-	m.NeedsCheckpoint = true
 	return answer, out
 }
 

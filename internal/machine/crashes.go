@@ -202,7 +202,6 @@ func decodeSuspect(r *wire.Reader) Suspect {
 func (m *Machine) applySuspect(r *wire.Reader, out []Effect) (uint64, []Effect) {
 	c := decodeSuspect(r)
 	mustDecode(model.CmdSuspect, r.Done())
-	m.NeedsCheckpoint = true
 	q := m.queue(c.Queue)
 	if q == nil {
 		return AnswerGone, out

@@ -285,7 +285,6 @@ func decodeLookahead(r *wire.Reader) Lookahead {
 }
 
 func (m *Machine) setLookahead(l Lookahead, out []Effect) (uint64, []Effect) {
-	m.NeedsCheckpoint = true
 	q := m.queue(l.Queue)
 	if q == nil {
 		return AnswerGone, out

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/internal/btree"
@@ -60,11 +59,6 @@ func (q *Queue) messagesDue() model.Instant {
 func (q *Queue) HasPendingDeadLetters(now model.Instant) bool {
 	due := q.messagesDue()
 	return btree.Len(q.dying) > 0 || due != 0 && due <= now || q.eviction.levels > 0 || q.consumers.Requeueing() > 0 || q.hasExcess()
-}
-
-// KeptForDeadLetters reports whether an expired queue is being kept only for its dead letters, which earlier rules would delete with it.
-func (m *Machine) KeptForDeadLetters() bool {
-	return slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.expired(m.Now) && q.HasPendingDeadLetters(m.Now) })
 }
 
 // dueOf returns when a dead letter should have died. If its TTL ended during downtime, it really died much later.

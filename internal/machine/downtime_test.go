@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -98,7 +99,8 @@ func TestDowntimeWalk(t *testing.T) {
 				apply(AppendTick(nil, w.now))
 				apply(AppendTick(nil, w.now))
 				require.True(t, w.m.woken == 0 || w.m.woken > w.m.Now, "seed %d, ref %d: ticks do not end", seed, ref)
-				waited += int(bit(w.m.KeptForDeadLetters()))
+				keptForDeadLetters := func(q *Queue) bool { return q.expired(w.m.Now) && q.HasPendingDeadLetters(w.m.Now) }
+				waited += int(bit(slices.ContainsFunc(w.m.Order, keptForDeadLetters)))
 			}
 		}
 	}

@@ -24,7 +24,6 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 		edited.decode(ref, size, *r)
 	}
 	mustDecode(model.CmdChange, r.Err())
-	m.NeedsCheckpoint = m.NeedsCheckpoint || c.What == model.ChangeReschedule
 	q := m.queue(c.Queue)
 	if q == nil {
 		res.Answer.Code = AnswerGone

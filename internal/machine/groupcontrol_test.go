@@ -161,7 +161,6 @@ func TestFormatOfGroupControls(t *testing.T) {
 	s := newSingle(t, model.Settings{})
 	plain := s.m.AppendTo(nil)
 	s.pauseGroup("g")
-	require.True(t, s.m.NeedsCheckpoint)
 	paused := s.m.AppendTo(nil)
 	layout := 2 + len(wire.AppendVarint(nil, int64(s.now))) + 1 // behind the version, the role, the time and the session
 	require.Equal(t, byte(controlsLayout), paused[layout], "an earlier release must refuse it, and not find it corrupt")

@@ -59,7 +59,6 @@ func (m *Machine) noteInterruption(q *Queue, c *model.Settle) {
 	if s == model.NoSlot || !m.rules.recordsInterruptions(m.Shared) {
 		return
 	}
-	m.NeedsCheckpoint = true // after a rollback, a replay would lack the attempt, and keep the records that it has displaced
 	q.noteAttempt(s, model.AttemptCancelled, c.Ran, model.WorkerStopped)
 }
 
@@ -313,7 +312,6 @@ func (m *Machine) changeHistory(r *wire.Reader, out []Effect) (uint64, []Effect)
 		r.Fail()
 	}
 	mustDecode(model.CmdHistory, r.Done())
-	m.NeedsCheckpoint = true
 	q := m.queue(c.Queue)
 	if q == nil {
 		return AnswerGone, out

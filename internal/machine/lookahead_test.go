@@ -106,7 +106,6 @@ func TestWindowsEndAndTheirLayoutWithThem(t *testing.T) {
 		}
 		require.Len(t, s.lookahead(1, 1, 3), 2)
 		require.EqualValues(t, lookaheadLayout, s.m.layout())
-		require.True(t, restored(t, s.m).NeedsCheckpoint)
 		s.apply(end(s))
 		require.Empty(t, s.effects(EffectDeliver), name)
 		require.False(t, s.m.hasRulesState(), "%s: every release reads this snapshot", name)

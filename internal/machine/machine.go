@@ -58,10 +58,6 @@ type Machine struct {
 
 	merged bool // made by Merge: refs point into the logs of Raft groups, so no step may move; not part of the state
 
-	// NeedsCheckpoint says that a single process must leave a checkpoint when it closes, because earlier releases cannot replay its log: m
-	// has applied a command that they lack, such as CmdLookahead, or comes from a snapshot with a window. It is not part of the state.
-	NeedsCheckpoint bool
-
 	Deleted  model.Activity  // the uncollected activity of deleted queues; not part of the state
 	troubled []model.QueueID // see TakeTroubled; not part of the state
 }

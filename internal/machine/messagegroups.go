@@ -187,7 +187,6 @@ func decodeControlGroup(r *wire.Reader) (c ControlGroup) {
 func (m *Machine) controlGroup(r *wire.Reader, out []Effect) (uint64, []Effect) {
 	change := decodeControlGroup(r)
 	mustDecode(model.CmdControlGroup, r.Done())
-	m.NeedsCheckpoint = true
 	q := m.queue(change.Queue)
 	if q == nil {
 		return AnswerGone, out

@@ -22,7 +22,7 @@ func (s *Salvager) limitRepaired(q *Queue) {
 	messages, bytes := q.Length()
 	exceeds := q.Def.Exceeds(messages+int64(q.ledger.Len()), bytes+q.ledger.Bytes())
 	if q.Def.Evicts() && q.Size() > 0 && (exceeds || s.unmatched.mayRepeat(q) && q.Def.Limited()) {
-		s.M.SetRules(RulesAlone)
+		s.M.SetRules(RulesLatest)
 		q.repaired = repairedBacklog{below: q.NextSeq, messages: int64(q.Size()), bytes: int64(q.bytesIn - q.bytesGone)}
 	}
 }

@@ -20,7 +20,7 @@ import (
 const (
 	// restRound is the delivery without a failure from which a job may rest. Its backoffs have then taken about ten minutes.
 	restRound = 32
-	// restLength bounds the wait where no wake comes: after a rollback, and if a running consumer learns the kind.
+	// restLength bounds the wait where no wake comes, as when a running consumer learns the kind.
 	restLength = model.Instant(time.Hour)
 	// restMarkBits spans about 69 seconds. One in 2³⁶ other backoffs of a job beyond restRound looks like a rest.
 	restMarkBits = 36
@@ -98,7 +98,6 @@ func (q *Queue) askForWake(woken uint32) {
 // appendRests appends the effects that q has asked for.
 func (m *Machine) appendRests(q *Queue, out []Effect) []Effect {
 	if m.rules.letsJobsRest(m.Shared) {
-		m.NeedsCheckpoint = true // already now, since the process may be closing by the time of the command
 		out = append(out, q.resting.asked...)
 	}
 	q.resting.asked = nil
@@ -134,7 +133,6 @@ func decodeRest(r *wire.Reader) Rest {
 func (m *Machine) applyRest(r *wire.Reader, out []Effect) []Effect {
 	c := decodeRest(r)
 	mustDecode(model.CmdRest, r.Done())
-	m.NeedsCheckpoint = true
 	q := m.queue(c.Queue)
 	if q == nil {
 		return out

@@ -48,7 +48,6 @@ func (s *single) propose(all []Rest) {
 func TestARestOutlastsASnapshot(t *testing.T) {
 	s := newContaining(t, model.Settings{})
 	s.propose(s.refuseUntilRest(2))
-	require.True(t, s.m.NeedsCheckpoint, "an earlier release cannot replay the command")
 	s.reload()
 	require.Empty(t, s.after(time.Duration(restLength)/2))
 	s.attachID(s.consumer(2), 1)

@@ -11,9 +11,8 @@ import (
 // Rules is the version of a machine's behaviour. A log must replay exactly as it ran, and all replicas must agree. So each change of
 // behaviour gets a new version, which takes effect at a CmdRules in the log. Releases that lack the version refuse that command.
 //
-// The version only decides whether new kinds of state are created. Existing state is maintained under any version, so the rules may be
-// lowered again. A single process does that when it closes, so that an older release can open the directory unless such state is left. In a
-// cluster the rules only rise.
+// A broker only raises the rules: a single process to RulesLatest when it opens, and a cluster as its features start. Older logs of single
+// processes also lower them, so existing state is maintained under any version.
 //
 // A new queue setting whose zero value behaves as before needs no branch on the version, since no earlier log has that setting.
 type Rules uint8
@@ -85,8 +84,7 @@ const (
 
 	// RulesLatest is the highest version that this release knows.
 	RulesLatest = RulesSafeDefaults
-	// RulesAlone is the version that a single process follows, since later ones would prevent a rollback to cede82f7, which knows no
-	// higher one. See Machine.RulesWhileAlone for the exception.
+	// RulesAlone is the version under which single processes wrote their logs before RulesSafeDefaults. Only their replay needs it.
 	RulesAlone = RulesTaggedState
 )
 
@@ -134,22 +132,10 @@ func decodeRules(r *wire.Reader) Rules {
 // Rules returns the version that m follows.
 func (m *Machine) Rules() Rules { return m.rules }
 
-// RulesWhileAlone returns the version that a single process follows until it closes. That is RulesAlone, unless a repaired backlog needs
-// RulesOutages. The process must then return to RulesAlone, and leave a checkpoint.
-func (m *Machine) RulesWhileAlone() Rules {
-	if slices.ContainsFunc(m.Order, (*Queue).hasRepaired) {
-		return RulesOutages
-	}
-	return RulesAlone
-}
-
-// beyondAlone reports whether m belongs to a single process, and follows rules beyond RulesAlone.
-func (m *Machine) beyondAlone() bool { return m.Role == RoleAll && m.rules.preventsRollback() }
-
 // GroupsPerNode reports whether the cluster had no queue before RulesOutages, and so has one Raft group for each node by default.
 func (m *Machine) GroupsPerNode() bool { return m.groupsPerNode }
 
-// maySwitchTo reports whether a CmdRules takes effect.
+// maySwitchTo reports whether a CmdRules takes effect. Only old logs have one that lowers the rules of a single process.
 func (m *Machine) maySwitchTo(r Rules) bool {
 	if m.Shared {
 		return r > m.rules // the command of a former leader may come late
@@ -321,9 +307,6 @@ func (r Rules) recordsInterruptions(shared bool) bool {
 
 // needsLayout reports whether a snapshot must name the version, which plainLayout cannot.
 func (r Rules) needsLayout() bool { return r != RulesFirst }
-
-// preventsRollback reports whether cede82f7 lacks the version, and so could not open the directory.
-func (r Rules) preventsRollback() bool { return r > RulesAlone }
 
 // isKnown reports whether this release has the version.
 func (r Rules) isKnown() bool { return r <= RulesLatest }

@@ -207,7 +207,6 @@ func (g *schedules) decode(r *wire.Reader, t *topology.Topology, offset model.In
 func (m *Machine) controlSchedule(r *wire.Reader, out []Effect) (uint64, []Effect) {
 	c := model.DecodeScheduleChange(r)
 	mustDecode(model.CmdControlSchedule, r.Done())
-	m.NeedsCheckpoint = true
 	def, exists := m.Topology.Schedule(c.Name)
 	if !exists {
 		return AnswerGone, out

@@ -81,6 +81,5 @@ func (m *Machine) applySkip(r *wire.Reader, out []Effect) []Effect {
 	}
 	mustDecode(model.CmdSkipNumbers, r.Done())
 	m.SkipNumbers(s)
-	m.NeedsCheckpoint = true
 	return append(out, Effect{Kind: EffectTopology})
 }

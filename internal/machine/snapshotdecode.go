@@ -139,7 +139,6 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 	if first&snapshotPaced != 0 {
 		m.decodePace(&r)
 	}
-	m.NeedsCheckpoint = m.hasLookahead() || m.beyondAlone()
 	if version == snapshotTimed && !m.timed() || evicts != m.evictsInSteps() || first&snapshotExtended != 0 != m.extended() ||
 		l != m.layout() {
 		r.Fail() // a machine would have written another version

@@ -42,33 +42,13 @@ func (*singleProcess) awaitServing(ctx context.Context, r *replica.Replica) erro
 
 func (m *singleProcess) SetRules(r *replica.Replica) {
 	m.skipLostNumbers(r)
-	rules := machine.RulesAlone
-	r.State.Look(func(state *machine.Machine) { rules = state.RulesWhileAlone() })
-	r.Leader.SetRules(rules)
+	r.Leader.SetRules(machine.RulesLatest)
 }
 
-// Leave also switches back to the first rules, so that an earlier release can open the directory after a clean shutdown. It does not switch
-// if those rules would delete dead letters, or hide them from their flows. An earlier release cannot replay a lookahead either, so a
-// checkpoint must cover those.
 func (m *singleProcess) Leave(r *replica.Replica) {
 	r.Leader.EndSession()
-	keepsDeadLetters, needsCheckpoint, rules := false, false, machine.RulesFirst
-	r.State.Look(func(state *machine.Machine) {
-		keepsDeadLetters = state.KeptForDeadLetters() || state.TracksJobs()
-		needsCheckpoint = state.NeedsCheckpoint
-		rules = state.Rules()
-	})
-	if rules > machine.RulesAlone { // see Machine.RulesWhileAlone
-		r.Leader.SetRules(machine.RulesAlone)
-	}
-	if r == m.set.First && (needsCheckpoint || m.env.Lookahead.Load()) { // the first such command may not be applied yet
-		m.engine.CheckpointAtClose()
-	}
 	if r == m.set.First && m.set.needsWaiver() {
 		m.engine.LeaveWaiver()
-	}
-	if !keepsDeadLetters {
-		r.Leader.SetRules(machine.RulesFirst)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 )
 
@@ -101,14 +102,15 @@ func TestGoldenRules(t *testing.T) {
 	}
 }
 
-// Goal: a directory that was closed cleanly has the format of earlier releases, unless it holds what only the new rules create. So a newer
-// CLI can work on the directory of an older service, and a deploy can be rolled back.
-func TestCloseLeavesTheFirstRules(t *testing.T) {
+// A fix that needs the latest rules must hold in a single process, and Close must not lower them.
+func TestASingleProcessKeepsTheLatestRules(t *testing.T) {
 	dir := t.TempDir()
-	b := open(t, bourse.Options{Dir: dir}, bourse.Queue{Name: "q"})
-	send(t, b, "q", "a")
-	require.NoError(t, b.Close())
-	m, err := brokertest.Recover(dir, bourse.LocalOptions{})
-	require.NoError(t, err)
-	require.EqualValues(t, 1, m.AppendTo(nil)[0], "the version of the snapshot")
+	for range 2 {
+		b := open(t, bourse.Options{Dir: dir}, bourse.Queue{Name: "q"})
+		send(t, b, "q", "a")
+		require.NoError(t, b.Close())
+		m, err := brokertest.Recover(dir, bourse.LocalOptions{})
+		require.NoError(t, err)
+		require.Equal(t, machine.RulesLatest, m.Rules())
+	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
@@ -345,13 +346,10 @@ func TestNewerVersionRefused(t *testing.T) {
 			})
 		}},
 		{"the topology in a snapshot", func(dir string) {
+			m, err := brokertest.Recover(dir, bourse.LocalOptions{})
+			require.NoError(t, err)
 			rewrite(dir, func(b []byte) {
-				_, n := binary.Uvarint(b[3:])
-				at := 3 + n + 2 // the version and the role of the machine
-				for range 3 {   // its time, its last session, and the length of the topology
-					_, n = binary.Uvarint(b[at:])
-					at += n
-				}
+				at := bytes.Index(b, m.Topology.AppendTo(nil))
 				require.Equal(t, byte(1), b[at])
 				b[at] = 6 // 2 to 5 are those of the features amqp, amqp_parity, tenants and tagged_state
 			})

@@ -13,7 +13,6 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/durable"
-	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/storage"
 )
@@ -209,20 +208,6 @@ func (g *behindGap) evictBesideRepaired(acked int, m bourse.Message) {
 		require.Equal(g, acked+1, old)
 		require.Less(g, all-old, 12, "the limit holds for new messages")
 	}
-}
-
-// An earlier release must find neither rules nor commands that it lacks after a clean shutdown, also if that follows a crash.
-func TestARepairedBacklogPreventsNoRollback(t *testing.T) {
-	withGap(t, bourse.Queue{MaxMessages: 1, Overflow: bourse.DropHead}, func(g *behindGap) {
-		g.play("!a+a+a")
-		g.repaired()
-		g.play("bc")
-		g.ok(g.crash(g.b).Close())
-		require.Empty(g, replayedKinds(g.T, brokertest.Crashed(g.fs)))
-		m, err := brokertest.Recover("data", bourse.LocalOptions{FS: g.fs})
-		g.ok(err)
-		require.Equal(g, machine.RulesAlone, m.Rules())
-	})
 }
 
 func TestRepairCountsItsRepeats(t *testing.T) {

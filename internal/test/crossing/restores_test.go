@@ -14,7 +14,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/storage"
 )
@@ -58,7 +57,7 @@ func nextSeq(t *testing.T, b *bourse.Broker, m bourse.Message) bourse.Locator {
 	return browseSince(t, b, "q", mark)[0]
 }
 
-// The skip happens once, survives a power cut, and leaves no command to replay that an earlier release would refuse.
+// The skip happens once, and survives a power cut.
 func TestARestoredDirectorySkipsOnce(t *testing.T) {
 	archive := backupOf(t, openMem(t, new(storage.MemFS), bourse.Queue{Name: "q"}))
 	fs := new(storage.MemFS)
@@ -67,21 +66,6 @@ func TestARestoredDirectorySkipsOnce(t *testing.T) {
 	require.Greater(t, first, uint64(1))
 	require.Less(t, first, uint64(1<<53), "JSON holds it")
 	require.Equal(t, first+1, nextSeq(t, openMem(t, brokertest.Crashed(fs)), bourse.Message{}).Seq)
-	require.NotContains(t, replayedKinds(t, brokertest.Crashed(fs)), model.CmdSkipNumbers)
-}
-
-// replayedKinds returns the kinds of the commands behind the checkpoint.
-func replayedKinds(t *testing.T, fs storage.FS) (kinds []model.CommandKind) {
-	log, err := storage.Open("data", storage.Options{FS: fs, Commit: func([]storage.Committed, error) {}})
-	require.NoError(t, err)
-	defer log.Close()
-	require.NoError(t, log.Replay(func(batch []storage.Committed) error {
-		for _, c := range batch {
-			kinds = append(kinds, model.CommandKind(c.Data[0]))
-		}
-		return nil
-	}))
-	return kinds
 }
 
 func TestTheLocatorOfATransientMessageFindsNoOtherAfterARestart(t *testing.T) {
