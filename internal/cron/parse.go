@@ -3,6 +3,7 @@ package cron
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -83,16 +84,36 @@ func parseCron(text string) (*expression, error) {
 	}
 	times, err := parseFields(fields)
 	for n := min(len(fields)-1, 6); err != nil && n >= 5; n-- {
-		if _, bad := parseFields(fields[:n]); bad == nil && (n == 6 || !startsWithDigit(fields[n])) {
+		if _, bad := parseFields(fields[:n]); bad == nil && (n == 6 || !startsWithDigit(fields[n]) || yearLike.MatchString(fields[n])) {
 			return nil, trailingError(fields[n:])
 		}
 	}
 	return times, err
 }
 
-// trailingError is the error for text after the times: a command, a comment, or the year that some tools add.
+// What the text after the times may begin with.
+var (
+	zoneLike = regexp.MustCompile(`^((?i:(cron_)?tz=|(utc|gmt|z|local)\b|[a-z]+(/[a-z][-+\w]*){1,2}$)|[-+]\d|[A-Z]{1,4}T$)`)
+	yearLike = regexp.MustCompile(`^2\d{3}\b`)
+)
+
+// trailingError is the error for text after the times. A command or a comment can be left out, but without anything else the schedule would
+// run at other times than its author means.
 func trailingError(rest []string) error {
-	return fmt.Errorf("leave out %q: only times belong here, and the consumer of the message does the work", strings.Join(rest, " "))
+	text, first := strings.Join(rest, " "), strings.ToUpper(rest[0])
+	weekdays := &crontabFields[len(crontabFields)-1]
+	_, notDays := weekdays.parse(first)
+	switch {
+	case notDays == nil && first != "*" && first != "?", first == "-", first[0] == ',':
+		return fmt.Errorf("%q comes after the day of week: write a list or a range without spaces, such as MON,WED or MON-FRI", text)
+	case zoneLike.MatchString(strings.Trim(rest[0], "()[]")):
+		return fmt.Errorf("%q is no field: the time zone belongs in TimeZone, by a name such as America/New_York", text)
+	case first == "AM", first == "PM":
+		return fmt.Errorf("%q is no field: write the hour from 0 to 23", text)
+	case yearLike.MatchString(first):
+		return fmt.Errorf("a year is not supported: leave out %q to run in every year, or set Message.DeliverAt to publish once", text)
+	}
+	return fmt.Errorf("leave out %q: only times belong here, and the consumer of the message does the work", text)
 }
 
 func startsWithDigit(s string) bool { return s != "" && '0' <= s[0] && s[0] <= '9' }

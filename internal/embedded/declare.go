@@ -23,7 +23,7 @@ func (b *Broker) Declare(ctx context.Context, ds []model.Declaration) error {
 	if err := b.checkPlacement(ctx, ds); err != nil {
 		return err
 	}
-	if err := b.checkSchedules(ds); err != nil {
+	if err := b.checkSchedules(ctx, ds); err != nil {
 		return err
 	}
 	limits, before := b.opts.Limits, b.Routes.Load()
@@ -132,7 +132,7 @@ func (b *Broker) Update(ctx context.Context, d model.Declaration) error {
 	err := b.CheckOpen()
 	if err == nil {
 		keepCronSpelling(b.Routes.Load(), ds)
-		err = b.checkSchedules(ds)
+		err = b.checkSchedules(ctx, ds)
 	}
 	if err == nil {
 		err = b.needSettings(ctx, ds)

@@ -93,7 +93,7 @@ func (b *Broker) checkReconcile(ctx context.Context, opts backend.ReconcileOptio
 	}
 	t := b.Routes.Load()
 	keepCronSpelling(t, ds)
-	if err := b.checkSchedules(ds); err != nil {
+	if err := b.checkSchedules(ctx, ds); err != nil {
 		return nil, err
 	}
 	ds, err = t.Distinct(ds)

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/cron"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -107,7 +108,10 @@ func (b *Broker) checkPlacement(ctx context.Context, ds []model.Declaration) err
 }
 
 // checkSchedules validates the run times of the schedules in ds, and checks their messages against this node's limits.
-func (b *Broker) checkSchedules(ds []model.Declaration) error {
+func (b *Broker) checkSchedules(ctx context.Context, ds []model.Declaration) error {
+	if err := b.refuseMisreadCron(ctx, ds); err != nil {
+		return err
+	}
 	for _, d := range ds {
 		s, ok := d.(model.Schedule)
 		if !ok {
@@ -132,6 +136,29 @@ func (b *Broker) checkSchedules(ds []model.Declaration) error {
 			return engine.Invalid("Schedule."+bad.Field, "%s", bad.Reason)
 		} else if err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// refuseMisreadCron returns the error of cron.Misread for an expression in ds, unless its schedule is stored with it.
+func (b *Broker) refuseMisreadCron(ctx context.Context, ds []model.Declaration) error {
+	for i, d := range ds {
+		s, _ := d.(model.Schedule)
+		misread := cron.Misread(s.Cron)
+		if misread == nil {
+			continue
+		}
+		if _, known := b.Routes.Load().Schedule(s.Name); !known { // a node that has just started may not know it yet
+			if err := b.Replicas.AwaitCurrent(ctx); err != nil {
+				return err
+			}
+		}
+		t := b.Routes.Load()
+		keepCronSpelling(t, ds[i:i+1])
+		s, _ = ds[i].(model.Schedule)
+		if have, _ := t.Schedule(s.Name); have.Cron != s.Cron {
+			return misread
 		}
 	}
 	return nil
