@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"fmt"
 	"net/http"
 	"time"
 
@@ -18,7 +19,7 @@ func (s *server) getBackup(*request) (any, error) {
 		return nil, apierror.New("denied", "this handler serves no backups: set admin.Options.Backup, or for bourse serve use -at HOST:PORT")
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		out := &backupResponse{w: w, system: clock.New(nil, nil)}
+		out := &backupResponse{w: w, system: clock.New(nil, nil), identity: backend.PartsOf(s.b).Backend.Identity}
 		if r.Method == http.MethodHead {
 			out.begin()
 			return
@@ -37,15 +38,19 @@ func (s *server) getBackup(*request) (any, error) {
 
 // backupResponse sends its header with the first bytes, so that an error before them can still be the response.
 type backupResponse struct {
-	w      http.ResponseWriter
-	system *clock.Keeper // sockets do not follow the broker's clock
-	begun  bool
+	w        http.ResponseWriter
+	system   *clock.Keeper // sockets do not follow the broker's clock
+	identity func() backend.Identity
+	begun    bool
 }
 
 func (b *backupResponse) begin() {
 	b.begun = true
 	b.w.Header().Set("Content-Type", "application/x-tar")
 	b.w.Header().Set("Content-Disposition", `attachment; filename="bourse-backup.tar"`)
+	if id := b.identity().ID; id != 0 {
+		b.w.Header().Set("Bourse-Broker", fmt.Sprintf("%016x", id))
+	}
 }
 
 // Write also replaces the WriteTimeout of the server, which a large backup would exceed.

@@ -31,8 +31,8 @@ var backupCommand = Command{
 	More: "-at also takes the address of an admin.Handler with Options.Backup, such as http://USER:PASSWORD@HOST/PREFIX.\n",
 	Flags: []Flag{
 		{Name: "keep", Arg: "N", Default: 0,
-			Usage: "with -at, for a schedule: write bourse-backup-TIME.tar into the directory TO, which is created if need be, and then " +
-				"delete all but the newest N of those files"},
+			Usage: "with -at, for a schedule: write bourse-backup-TIME-BROKER.tar into the directory TO, which is created if need be, " +
+				"and then delete all but the newest N of that broker's files"},
 	},
 	target: targetConnection,
 	run: func(c *call) error {

@@ -7,13 +7,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strconv"
 )
 
 // maxErrorBytes limits what is read of a response that is no backup.
 const maxErrorBytes = 64 << 10
 
-// backupOverHTTP is backup for the address of an admin.Handler. store chooses the file, and calls write with its name.
-func (c *call) backupOverHTTP(store func(write func(to string) (int, error)) (int, error)) error {
+// backupOverHTTP is backup for the address of an admin.Handler.
+func (c *call) backupOverHTTP() error {
 	if err := c.operands(1, 1); err != nil {
 		return err
 	}
@@ -22,38 +23,55 @@ func (c *call) backupOverHTTP(store func(write func(to string) (int, error)) (in
 	}
 	ctx, cancel := withTimeout(c.ctx, c.timeout)
 	defer cancel()
-	return c.reading(func(api *apiClient) (err error) {
-		c.status, err = store(func(to string) (int, error) {
-			return c.storeBackup(to, func(w io.Writer) error { return api.downloadBackup(ctx, w) })
+	return c.reading(func(api *apiClient) error {
+		response, err := api.requestBackup(ctx)
+		if err != nil {
+			c.status = statusOf(err)
+			return err
+		}
+		defer func() { _ = response.Body.Close() }() // it is only read
+		owner := func() (string, error) {
+			id, _ := strconv.ParseUint(response.Header.Get("Bourse-Broker"), 16, 64) // 0 if it is missing
+			return backupOwner(id, api.where), nil
+		}
+		c.status, err = c.placeBackup(owner, func(to string) (int, error) {
+			return c.storeBackup(to, func(w io.Writer) error { return api.downloadBackup(ctx, response.Body, w) })
 		})
 		return err
 	})
 }
 
-// downloadBackup copies the backup that admin.Handler serves to w.
-func (api *apiClient) downloadBackup(ctx context.Context, w io.Writer) error {
+// requestBackup returns the response whose body is the backup that admin.Handler serves.
+func (api *apiClient) requestBackup(ctx context.Context) (*http.Response, error) {
 	request, err := api.newRequest(ctx, http.MethodGet, "/backup", nil)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	response, err := api.transport.RoundTrip(request)
 	if err != nil {
-		return fmt.Errorf("%w from %s: %w", errUnreachable, api.where, firstError(context.Cause(ctx), err))
+		return nil, fmt.Errorf("%w from %s: %w", errUnreachable, api.where, firstError(context.Cause(ctx), err))
 	}
-	defer func() { _ = response.Body.Close() }() // it is only read
-	if response.StatusCode != http.StatusOK || response.Header.Get("Content-Type") != "application/x-tar" {
-		text, _ := io.ReadAll(io.LimitReader(response.Body, maxErrorBytes)) // after an error, the status must do
-		if response.StatusCode == http.StatusOK {
-			return api.foreign(api.where + " answers with something other than a backup")
-		}
-		err := api.decode(http.MethodGet, response.StatusCode, text, &struct{}{})
-		if errors.Is(err, errNoRoute) {
-			err = fmt.Errorf("%w; or upgrade the program, if its bourse is too old for admin.Options.Backup", err)
-		}
-		return err
+	if response.StatusCode == http.StatusOK && response.Header.Get("Content-Type") == "application/x-tar" {
+		return response, nil
 	}
+	text, _ := io.ReadAll(io.LimitReader(response.Body, maxErrorBytes)) // after an error, the status must do
+	_ = response.Body.Close()                                           // it was only read
+	if response.StatusCode != http.StatusOK {
+		err = api.decode(http.MethodGet, response.StatusCode, text, &struct{}{})
+	}
+	switch {
+	case err == nil:
+		err = api.foreign(api.where + " answers with something other than a backup")
+	case errors.Is(err, errNoRoute):
+		err = fmt.Errorf("%w; or upgrade the program, if its bourse is too old for admin.Options.Backup", err)
+	}
+	return nil, err
+}
+
+// downloadBackup copies the body of that response to w.
+func (api *apiClient) downloadBackup(ctx context.Context, body io.Reader, w io.Writer) error {
 	out := &countingWriter{w: w}
-	err = readArchive(io.TeeReader(response.Body, out), &out.written)
+	err := readArchive(io.TeeReader(body, out), &out.written)
 	if err != nil && out.err == nil {
 		return fmt.Errorf("the backup from %s is incomplete, and the log of that program may say why: %w", api.where,
 			firstError(context.Cause(ctx), err))

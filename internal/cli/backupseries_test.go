@@ -19,9 +19,9 @@ import (
 func TestSeriesOfBackups(t *testing.T) {
 	dir := t.TempDir()
 	c := newCall(console{ctx, nil, io.Discard, io.Discard}, "backup", nil)
-	name := func(day string) string { return "bourse-backup-202701" + day + "T030000Z.tar" }
+	name := func(day string) string { return "bourse-backup-202701" + day + "T030000Z-00000000000000aa.tar" }
 	add := func(day int, failure error) error {
-		_, err := c.addToSeries(dir, 2, time.Date(2027, 1, day, 4, 0, 0, 0, time.FixedZone("", 3600)), func(to string) (int, error) {
+		_, err := c.addToSeries(dir, backupOwner(0xaa, ""), 2, time.Date(2027, 1, day, 4, 0, 0, 0, time.FixedZone("", 3600)), func(to string) (int, error) {
 			return writeBackup(to, func(w io.Writer) error {
 				io.WriteString(w, filepath.Base(to))
 				return failure
@@ -80,7 +80,7 @@ func TestBackupKeep(t *testing.T) {
 	require.Contains(t, errs, "-keep needs a directory")
 	status, out, errs := bourseOn("backup", "-at", p.at, "-keep", "3", dir)
 	require.Equal(t, exitOK, status, errs)
-	require.Regexp(t, `bourse-backup-\d{8}T\d{6}Z\.tar\n$`, out)
+	require.Regexp(t, `bourse-backup-\d{8}T\d{6}Z-[0-9a-f]{16}\.tar\n$`, out)
 	status, _, errs = bourseOn("backup", "-at", p.at, "-keep", "0", dir)
 	require.Equal(t, exitError, status)
 	require.Contains(t, errs, "-keep is 0")

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/server/deployment"
 )
 
@@ -76,34 +77,52 @@ func dumpServed(c *call) error {
 }
 
 func backupServed(c *call) error {
-	keep := option[int](c, "keep")
 	if c.given("keep") && slices.Contains(c.args, standardStream) {
 		return errors.New("-keep needs a directory for the backups, and - is stdout; leave out -keep, or name a directory")
 	}
-	store := func(write func(to string) (int, error)) (int, error) {
-		if !c.given("keep") {
-			return write(c.args[0])
-		}
-		if err := checkRange("keep", keep, 1, maxKeptBackups); err != nil {
-			return exitError, err
-		}
-		return c.addToSeries(c.args[0], keep, time.Now(), write)
-	}
 	if !c.dials() && c.dir == "" && !c.given("json") {
-		return c.backupOverHTTP(store)
+		return c.backupOverHTTP()
 	}
 	return c.maintain(1, func(ctx context.Context, b *bourse.Broker) (int, error) {
-		return store(func(to string) (int, error) {
-			others, err := deployment.Directories(c.sharedDir())
-			if err != nil {
-				return exitError, err
+		others, err := deployment.Directories(c.sharedDir())
+		if err != nil {
+			return exitError, err
+		}
+		owner := func() (string, error) {
+			identity := backend.PartsOf(b).Backend.Identity
+			if identity().ID == 0 { // the client learns it with its first session
+				if _, err := b.DeclarationsContext(ctx); err != nil {
+					return "", err
+				}
 			}
+			if len(others) > 0 { // a backup of the virtual host "/" alone must not displace these
+				return backupOwner(identity().ID, c.at) + "-vhosts", nil
+			}
+			return backupOwner(identity().ID, c.at), nil
+		}
+		return c.placeBackup(owner, func(to string) (int, error) {
 			if len(others) > 0 { // the socket is that of one broker
 				return c.backupDir(ctx, c.sharedDir(), to)
 			}
 			return c.storeBackup(to, func(w io.Writer) error { return b.Backup(ctx, w) })
 		})
 	})
+}
+
+// placeBackup chooses the file for a backup, and calls write with its name. With -keep it first calls owner.
+func (c *call) placeBackup(owner func() (string, error), write func(to string) (int, error)) (int, error) {
+	if !c.given("keep") {
+		return write(c.args[0])
+	}
+	keep := option[int](c, "keep")
+	if err := checkRange("keep", keep, 1, maxKeptBackups); err != nil {
+		return exitError, err
+	}
+	of, err := owner()
+	if err != nil {
+		return statusOf(err), err
+	}
+	return c.addToSeries(c.args[0], of, keep, time.Now(), write)
 }
 
 func compactServed(c *call) error {
