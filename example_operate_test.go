@@ -19,9 +19,9 @@ import (
 
 // StatsContext returns a snapshot of all queues.
 func ExampleBroker_StatsContext() {
-	b := memory(bourse.Queue{Name: "jobs"})
+	b := memory(bourse.Queue{Name: "jobs"}, bourse.Exchange{Name: "news"})
 	defer b.Close()
-	check(b.PublishBatch(ctx, make([]bourse.Message, 2))) // to no queue
+	check(b.PublishBatch(ctx, []bourse.Message{{Exchange: "news"}, {Exchange: "news"}})) // to no queue
 	check(b.Publish(ctx, bourse.Message{RoutingKey: "jobs"}))
 	st := must(b.StatsContext(ctx))
 	fmt.Println(st.Published, "published,", st.Unroutable, "unroutable")

@@ -348,7 +348,7 @@ func ExampleBroker_PublishAtomic() {
 	check(err)
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "orders"}, bourse.Queue{Name: "bills"}))
-	order, bill := bourse.Message{RoutingKey: "orders"}, bourse.Message{RoutingKey: "bill", Mandatory: true}
+	order, bill := bourse.Message{RoutingKey: "orders"}, bourse.Message{RoutingKey: "bill"}
 	fmt.Println(b.PublishAtomic(ctx, []bourse.Message{order, bill}))
 	bill.RoutingKey = "bills"
 	fmt.Println(b.PublishAtomic(ctx, []bourse.Message{order, bill}))

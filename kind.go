@@ -45,8 +45,7 @@ type Kind[T any] struct {
 	UniqueKey func(v T) string
 }
 
-// KindHeader is the header that holds the Kind.Name of a job. Publishing a message with this header to the default exchange fails with
-// ErrNotFound if its queue does not exist.
+// KindHeader is the header that holds the Kind.Name of a job.
 const KindHeader = "bourse.kind"
 
 // Enqueue adds a job with the arguments v to k.Queue and returns its ID. Errors are those of Kind.Message and Broker.Enqueue.
@@ -126,9 +125,9 @@ func (k Kind[T]) With(m Message) Kind[T] {
 // Message returns a job with the arguments v, for Publish, PublishAtomic, AckAndPublish or a Schedule. Its error is an *InvalidError or
 // that of the Codec.
 //
-// The job is addressed to k.Queue. If that queue does not exist, publishing fails with ErrNotFound, and a Schedule reports
-// ScheduleStats.NoRoute. If Defaults has an Exchange, the job goes there instead, with k.Name as the default routing key. It is then
-// dropped if it is unroutable and not Mandatory, like any message.
+// The job is addressed to k.Queue. If that queue does not exist, publishing fails with ErrNotFound, and a Schedule waits. If Defaults
+// has an Exchange, the job goes there instead, with k.Name as the default routing key. It is then dropped if it is unroutable and not
+// Mandatory, like any message.
 func (k Kind[T]) Message(v T) (Message, error) {
 	if err := route.ValidateName("Kind.Name", k.Name); err != nil {
 		return Message{}, k.describe(err)

@@ -24,12 +24,12 @@ import (
 //   - It stays Transient if it was held in memory only.
 //   - Mandatory is not set, and the delivery counters and Deaths are not carried over. A Delivery has no MoreKeys.
 type Message struct {
-	// Exchange is the exchange to publish to. The default exchange, "", routes to the queue that RoutingKey names.
+	// Exchange is the exchange to publish to. The default exchange, "", routes to the queue that RoutingKey names. If no queue gets the
+	// message there, publishing fails with ErrNotFound, except for a Transient message that is not the job of a Kind, such as a reply.
 	Exchange   string
 	RoutingKey string // at most MaxNameBytes
 	// Mandatory makes publishing an unroutable message fail with ErrUnroutable. Otherwise the message is confirmed, dropped and counted in
-	// Stats.Unroutable. Broker.Enqueue, and a job of a Kind that is published to the default exchange, always fail with ErrNotFound if the
-	// queue does not exist. If such a job is Mandatory, the error of publishing it matches both.
+	// Stats.Unroutable. Where publishing fails with ErrNotFound anyway, the error matches both.
 	Mandatory bool
 	// ID identifies the message, and is generated if empty. It never changes, even across redelivery and dead-lettering, so consumers and
 	// Queue.Dedup can use it as an idempotency key.

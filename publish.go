@@ -16,8 +16,8 @@ import (
 )
 
 // Publish routes m and waits for the confirm, which means that every queue it was routed to has stored it durably, unless it is
-// Transient. As in AMQP, an unroutable message is dropped silently; Message.Mandatory describes the exceptions. To publish to a queue by
-// name, use Enqueue.
+// Transient. If the queue that m names does not exist, the error is ErrNotFound. A message that an exchange routes to no queue is dropped,
+// unless it is Mandatory.
 //
 // Publish blocks (backpressure) while Options.MaxPending, MaxPendingBytes or MemoryLimit is reached, or a queue with Block is full.
 //
@@ -41,8 +41,7 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 // Errors are those of Publish, and ErrNotFound if the queue does not exist. With ErrUnknownOutcome the ID is returned too, so that you can
 // retry with it (see Dedup) or look for the message with Job.
 //
-// To address a queue with PublishAsync, PublishBatch, PublishAtomic or AckAndPublish, set RoutingKey to its name and Mandatory to true. A
-// wrong name then fails with ErrUnroutable. The result of Kind.Message needs neither.
+// To address a queue with PublishAsync, PublishBatch, PublishAtomic or AckAndPublish, set RoutingKey to its name.
 func (b *Broker) Enqueue(ctx context.Context, queue string, m Message) (id string, err error) {
 	b.noteOptionsOfJob(queue, &m)
 	m.Exchange = ""

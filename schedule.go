@@ -19,9 +19,9 @@ import (
 // Each run happens exactly once, also in a cluster. It is at-least-once, with the same ID, in three cases: for the transient queues of a
 // single process, in a cluster that has not enabled engine.FeatureAnyNode, and with other engines that have a separate log per queue.
 //
-// A run that is unroutable, or whose exchange does not exist, is dropped and counted in ScheduleStats.Unroutable. ScheduleStats.NoRoute
-// warns of that even before the first run. If the message cannot be stored, for example on a full disk, the schedule retries until it
-// succeeds, and runs that become due meanwhile count as missed.
+// If the message cannot be stored, for example because its queue is full or does not exist, the schedule retries until it succeeds, and
+// runs that become due meanwhile count as missed. A run that a publish would drop, or whose exchange does not exist, is dropped and counted
+// in ScheduleStats.Unroutable. ScheduleStats.NoRoute reports a missing queue or route even before the first run.
 //
 // Cron follows a clock that is set back, and may then repeat runs with their IDs. If the clock is found behind at a start, such repeats
 // wait up to three hours for a correction. If that comes while the broker runs, CatchUp repeats no run from before the step back.
@@ -92,11 +92,11 @@ type ScheduleStats struct {
 	Last       time.Time // scheduled time of the last run; zero: none yet
 	Fired      uint64    // messages published
 	Skipped    uint64    // runs that CatchUp or SkipIfUnfinished skipped; at most 10,000 are counted per gap
-	Unroutable uint64    // runs whose message matched no queue
+	Unroutable uint64    // runs that were dropped, because their message matched no queue
 	// Waiting, if not empty, is the reason why a due run is blocked, such as a full queue or an unknown time zone. The schedule retries
 	// automatically. In a cluster, only the node that runs the schedules reports Waiting and Held.
 	Waiting string
-	// NoRoute, if not empty, is the reason why a run would now be dropped as unroutable, such as: queue "mial": not found.
+	// NoRoute, if not empty, is the reason why a run would now reach no queue, such as: queue "mial": not found.
 	NoRoute string
 	// Held means that a due run is waiting for the program to declare the schedule; see Options.ScheduleWait.
 	Held bool

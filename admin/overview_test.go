@@ -38,7 +38,7 @@ func TestOverviewProblems(t *testing.T) {
 	busy := brokertest.Consume(t, f.b, "busy", 2)
 	brokertest.Consume(t, f.b, "fine", 5)
 	require.NoError(t, f.b.Pause(f.ctx, "paused"))
-	require.NoError(t, f.b.Publish(f.ctx, bourse.Message{RoutingKey: "nowhere"}))
+	require.NoError(t, f.b.Publish(f.ctx, bourse.Message{RoutingKey: "nowhere", Transient: true}))
 	require.NoError(t, f.b.Declare(f.ctx, bourse.Schedule{Name: "s", Every: time.Second, Message: bourse.Message{RoutingKey: "dead"}}))
 	f.clock.Advance(time.Second)
 

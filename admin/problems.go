@@ -314,7 +314,7 @@ func (s *snapshot) brokerProblems(add func(problemJSON)) {
 			add(problemJSON{kind: problemScheduleMissed, Schedule: f.Name, Text: text})
 		}
 		if f.NoRoute != "" {
-			text := fmt.Sprintf("Schedule %q reaches no queue, so its runs are dropped: %s.", f.Name, f.NoRoute)
+			text := fmt.Sprintf("Schedule %q reaches no queue: %s.", f.Name, f.NoRoute)
 			add(problemJSON{kind: problemScheduleUnroutable, Schedule: f.Name, Count: int64(f.Unroutable), Text: text})
 		}
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/server/accept"
 )
 
@@ -96,7 +97,7 @@ func newConnection(s *Server, socket net.Conn) *connection {
 		since: s.timers.now(), frameMax: handshakeFrameMax, channels: map[uint16]*channel{},
 	}
 	c.account.conn = c
-	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.ctx, c.cancel = context.WithCancel(backend.ForAMQP(context.Background()))
 	c.delivering, c.stopDelivering = context.WithCancel(c.ctx)
 	c.in = bufio.NewReaderSize(timedReader{c}, readBufferBytes)
 	c.changed.L = &c.mu

@@ -187,7 +187,7 @@ func TestFailuresShowWhatWasThere(t *testing.T) {
 		}, "jobs of the kind \"count\" in \"q\"\nwant:\n\t1\ngot:\n\t2\npublished to \"q\":\n\t`2` of the kind \"count\""},
 		"another queue": {func(b *boursetest.Broker) {
 			put(t, b, "r", "hello", bourse.Message{})
-			_ = b.Publish(ctx, bourse.Message{RoutingKey: "typo"})
+			_ = b.Publish(ctx, bourse.Message{RoutingKey: "typo", Transient: true})
 			b.RequirePublished("q", "hello")
 		}, "want:\n\t\"hello\"\ngot: nothing\npublished to \"r\":\n\t`hello`\ndropped as unroutable: 1"},
 		"no such queue": {func(b *boursetest.Broker) { b.RequireEmpty("typo") },

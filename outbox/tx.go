@@ -102,7 +102,7 @@ func (t *Tx) Enqueue(ctx context.Context, queue string, m bourse.Message) (id st
 }
 
 // Publish is Enqueue for a message to any exchange. It is routed after the commit. If it matches no binding then, it is dropped, unless it
-// is Mandatory. A message to the default exchange always counts as Mandatory.
+// is Mandatory. A message to the default exchange waits for its queue.
 func (t *Tx) Publish(ctx context.Context, m bourse.Message) error {
 	if _, err := t.add(ctx, &m); err != nil {
 		return errorf("%w", backend.PublishError(backend.MessageOf(&m), err))

@@ -181,7 +181,7 @@ func (p *plan) enqueue(ctx context.Context, out io.Writer) error {
 
 func (p *plan) message(file string) (bourse.Message, error) {
 	body, err := json.Marshal(job{file})
-	m := bourse.Message{RoutingKey: "jobs", Mandatory: true, ID: file, Body: body}
+	m := bourse.Message{RoutingKey: "jobs", ID: file, Body: body}
 	if len(file) > bourse.MaxNameBytes || !utf8.ValidString(file) || strings.ContainsFunc(file, unicode.IsControl) {
 		sum := sha256.Sum256([]byte(file)) // a file name may be too long or invalid for a message ID
 		m.ID = hex.EncodeToString(sum[:])

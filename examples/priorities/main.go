@@ -21,7 +21,7 @@ func main() {
 	check(b.Declare(ctx, bourse.Queue{Name: "mail", Priorities: 2, Retry: bourse.DefaultBackoff}))
 	letters := make([]bourse.Message, 1000)
 	for i := range letters {
-		letters[i] = bourse.Message{RoutingKey: "mail", Mandatory: true, Priority: bulk, Body: fmt.Appendf(nil, "newsletter %d", i+1)}
+		letters[i] = bourse.Message{RoutingKey: "mail", Priority: bulk, Body: fmt.Appendf(nil, "newsletter %d", i+1)}
 	}
 	check(b.PublishBatch(ctx, letters))
 

@@ -22,7 +22,7 @@ func TestSchedulesOfAClosedDirectory(t *testing.T) {
 	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir, Clock: clock, Preallocate: 1})
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "mail"}, yearly("right", "mail"), yearly("new", "mial"),
-		bourse.Schedule{Name: "old", Every: time.Hour, Message: bourse.Message{RoutingKey: "mial"}}))
+		bourse.Schedule{Name: "old", Every: time.Hour, Message: bourse.Message{Exchange: "mial"}}))
 	clock.Advance(2 * time.Hour)
 	require.NoError(t, b.Close())
 
@@ -33,7 +33,7 @@ func TestSchedulesOfAClosedDirectory(t *testing.T) {
 	status, out, errs := bourseOn("stats", dir)
 	require.Equal(t, exitOK, status, errs)
 	require.Regexp(t, `schedule new: next .*, fired 0, skipped 0; reaches no queue: queue "mial": not found\n`, out)
-	require.Regexp(t, `schedule old: next .*, fired 0, skipped 0, dropped 2; reaches no queue: queue "mial": not found\n`, out)
+	require.Regexp(t, `schedule old: next .*, fired 0, skipped 0, dropped 2; reaches no queue: exchange "mial": no such exchange\n`, out)
 	require.Regexp(t, `schedule right: next 2026-.*, fired 0, skipped 0\n`, out)
 
 	status, out, errs = bourseOn("stats", "-json", dir)
@@ -44,7 +44,7 @@ func TestSchedulesOfAClosedDirectory(t *testing.T) {
 	require.NoError(t, err)
 	defer func() { require.NoError(t, b.Close()) }()
 	out = testBroker{t: t, at: served(t, admin.Handler(b, admin.Options{}))}.ok("stats")
-	require.Regexp(t, `schedule old: next .*, dropped 2; reaches no queue: queue "mial": not found\n`, out)
+	require.Regexp(t, `schedule old: next .*, dropped 2; reaches no queue: exchange "mial": no such exchange\n`, out)
 }
 
 func TestScheduleControlsAndReschedule(t *testing.T) {

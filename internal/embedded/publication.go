@@ -51,6 +51,7 @@ type publication struct {
 	waitsForRoom bool                  // it waits at a full queue, and has left the in-flight limit; guarded by tally.mu
 	duplicate    bool                  // Acceptance.Duplicate
 	failFast     bool                  // it is a TryPublish
+	fromAMQP     bool                  // see backend.ForAMQP
 	reserved     bool                  // it holds a reservation for a full queue; owned by the goroutine that has p
 	early        bool                  // it is the copy in an earlyPublish
 	abandoned    atomic.Bool           // set under mu: body and headers belong to the caller again
@@ -287,7 +288,7 @@ func (p *publication) findReplica(before *memoryRun) *replica.Replica {
 		targets, err = p.routeAgain()
 	}
 	if err == nil && len(targets) == 0 {
-		err = unroutableError(&p.message)
+		err = unroutableError(&p.message, p.fromAMQP)
 		if err == nil {
 			p.broker.countUnroutable(&p.message)
 			p.began = 0
@@ -372,6 +373,7 @@ func (p *publication) start(ctx context.Context, before *memoryRun) error {
 		p.idNumber = p.broker.lastID.Add(1)
 	}
 	p.began = 0
+	p.fromAMQP = isFromAMQP(ctx, &p.message)
 	if p.Yields() && p.broker.Replicas.MayHaveFullOwner() && p.waitsForOwner() {
 		return backend.ErrWouldBlock
 	}

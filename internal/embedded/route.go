@@ -92,16 +92,18 @@ func (b *Broker) routeCurrent(
 	return b.route(m, generatedID, dst)
 }
 
+// isFromAMQP reports whether an AMQP client publishes m. All its messages have Properties, so other publishes do not pay for the lookup.
+func isFromAMQP(ctx context.Context, m *model.Message) bool {
+	return len(m.Properties) > 0 && backend.IsForAMQP(ctx)
+}
+
 // unroutableError returns the error for a message that matches no queue, or nil if the message is to be dropped.
-//
-// A job is recognised by its header rather than by a field that Kind.Message sets. The rule thus also holds for a job that was stored in an
-// outbox or delivered, and Kind.Message returns a value that a Schedule accepts.
-func unroutableError(m *model.Message) error {
-	job := m.Exchange == "" && m.Kind() != ""
+func unroutableError(m *model.Message, fromAMQP bool) error {
+	missing := m.NeedsQueue() && !fromAMQP
 	switch {
-	case job && m.Mandatory:
+	case missing && m.Mandatory:
 		return errtext.Errorf("%w: %w", backend.ErrUnroutable, backend.NoQueue(m.RoutingKey))
-	case job:
+	case missing:
 		return backend.NoQueue(m.RoutingKey)
 	case m.Mandatory:
 		return backend.ErrUnroutable
@@ -109,7 +111,7 @@ func unroutableError(m *model.Message) error {
 	return nil
 }
 
-// countUnroutable counts a dropped message. With the default exchange the routing key is a queue name and therefore a mistake, so the first
+// countUnroutable counts a dropped message. With the default exchange the routing key is a queue name and may be a mistake, so the first
 // message for each such name is logged.
 func (b *Broker) countUnroutable(m *model.Message) {
 	b.unroutable.Add(1)

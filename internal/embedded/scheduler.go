@@ -197,6 +197,9 @@ func (r *scheduleRun) route(a *model.ScheduleState) error {
 	}
 	r.message = a.RunMessage(r.command.RunAt, r.shown)
 	targets, err := b.Routes.Load().RouteMessage(&r.message)
+	if len(targets) == 0 && r.message.NeedsQueue() { // the run waits, as at a full queue
+		return backend.NoQueue(r.message.RoutingKey)
+	}
 	if err != nil || len(targets) == 0 {
 		r.command.Outcome = model.OutcomeUnroutable
 		if r.scheduler.unroutable.First(a.Name) {

@@ -299,7 +299,7 @@ func (tx *transaction) route(ctx context.Context, m *model.Message, generatedID 
 	case err != nil:
 		return nil, err
 	case len(targets) == 0:
-		return nil, unroutableError(m)
+		return nil, unroutableError(m, isFromAMQP(ctx, m))
 	}
 	for _, id := range targets {
 		r := tx.replicaFor(m, id)

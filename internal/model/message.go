@@ -110,6 +110,13 @@ func (m *Message) Kind() string {
 	}
 }
 
+// NeedsQueue reports whether it is a mistake if no queue gets m. An exchange may have no subscribers, and the queue for a transient reply
+// may have ended with its client. Any other message names a queue that should exist.
+//
+// A job is recognised by its header rather than by a field that Kind.Message sets. The rule thus also holds for a job that was stored in an
+// outbox or delivered, and Kind.Message returns a value that a Schedule accepts.
+func (m *Message) NeedsQueue() bool { return m.Exchange == "" && (!m.Transient || m.Kind() != "") }
+
 // MessageID is an id that the broker has generated. Instance is chosen at random when the broker opens, and Number is a counter.
 type MessageID struct {
 	Instance, Number uint64

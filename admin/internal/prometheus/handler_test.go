@@ -47,7 +47,7 @@ func busyBroker(t *testing.T) *bourse.Broker {
 	get()
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "mail", Priority: 1}))
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "mail", Delay: time.Hour}))
-	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "nowhere"}))
+	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "nowhere", Transient: true}))
 	require.Error(t, b.Publish(ctx, bourse.Message{Exchange: "nowhere"}))
 	require.NoError(t, b.Pause(ctx, "mail"))
 	brokertest.Send(t, b, "jobs", "job")

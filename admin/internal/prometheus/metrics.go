@@ -220,7 +220,7 @@ func (t *textWriter) schedules(all []bourse.ScheduleStats) {
 	for _, s := range all {
 		t.sample("", boolValue(s.Waiting != ""), formatLabel("schedule", s.Name))
 	}
-	t.family("schedule_unroutable", "gauge", "1 if the message of the schedule routes to no queue, so that its runs are dropped.")
+	t.family("schedule_unroutable", "gauge", "1 if the message of the schedule routes to no queue.")
 	for _, s := range all {
 		t.sample("", boolValue(s.NoRoute != ""), formatLabel("schedule", s.Name))
 	}

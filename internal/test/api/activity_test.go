@@ -80,7 +80,7 @@ func TestActivityTimeToConfirm(t *testing.T) {
 			require.InDelta(t, 2*c.times, now.Since(before).Seconds(), 1e-9, name)
 			before = now
 		}
-		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "nowhere"}))
+		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "nowhere", Transient: true}))
 		require.Error(t, b.Publish(ctx, bourse.Message{RoutingKey: "nowhere", Mandatory: true}))
 		require.Error(t, b.Publish(ctx, bourse.Message{TTL: -5}))
 		require.Error(t, b.PublishAtomic(ctx, []bourse.Message{m, {TTL: -5}}))

@@ -721,7 +721,7 @@ func TestPendingBytesComeBack(t *testing.T) {
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 		for range 3 {
 			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Body: make([]byte, 5000)}), "one always fits")
-			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "nowhere", Body: make([]byte, 500)}))
+			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "nowhere", Transient: true, Body: make([]byte, 500)}))
 			require.Error(t, b.Publish(ctx, bourse.Message{Exchange: "no", Body: make([]byte, 500)}))
 		}
 		fs.hold(true)

@@ -209,12 +209,12 @@ func TestIdleScheduleIsLogged(t *testing.T) {
 	require.NoError(t, open(t, opts).Close()) // the first start logs a line of its own
 	opts.Logger = slog.New(slog.NewTextHandler(l, nil))
 	b := open(t, opts, bourse.Queue{Name: "mail"},
-		bourse.Schedule{Name: "astray", Every: time.Hour, Message: bourse.Message{RoutingKey: "mial"}},
+		bourse.Schedule{Name: "astray", Every: time.Hour, Message: bourse.Message{Exchange: "mial"}},
 		bourse.Schedule{Name: "right", Every: time.Hour, Message: bourse.Message{RoutingKey: "mail"}})
 	require.NoError(t, b.Pause(ctx, "mail")) // or the log would say that it has no worker
 	advance(t, b, clock, 3*time.Hour)
 	const dropped = `level=WARN msg="the message of a schedule is dropped, since it is unroutable" `
-	require.Equal(t, []string{dropped + `schedule=astray exchange="" key=mial`}, l.flushed(t, b))
+	require.Equal(t, []string{dropped + `schedule=astray exchange=mial key=""`}, l.flushed(t, b))
 	require.NoError(t, b.Delete(ctx, bourse.Schedule{Name: "astray"}))
 	require.NoError(t, b.Close())
 	for limit := clock.Now().Add(5*time.Hour + 2*time.Minute); brokertest.Step(clock, limit); {
@@ -565,8 +565,8 @@ func TestUnroutableIsLogged(t *testing.T) {
 	b := open(t, bourse.Options{Logger: slog.New(slog.NewTextHandler(l, nil))}, bourse.Exchange{Name: "e"})
 	const stray = `level=WARN msg="a message is dropped, since there is no queue of that name" queue=`
 	for range 2 {
-		send(t, b, "mial", "a")
-		require.NoError(t, b.PublishAtomic(ctx, []bourse.Message{{RoutingKey: "mali"}, {Exchange: "e"}}))
+		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "mial", Transient: true}))
+		require.NoError(t, b.PublishAtomic(ctx, []bourse.Message{{RoutingKey: "mali", Transient: true}, {Exchange: "e"}}))
 		require.ErrorIs(t, b.Publish(ctx, bourse.Message{RoutingKey: "mlai", Mandatory: true}), bourse.ErrUnroutable)
 	}
 	require.Equal(t, []string{stray + "mial", stray + "mali"}, l.flushed(t, b))

@@ -126,7 +126,7 @@ func TestMemoryLimitWaits(t *testing.T) {
 func stuffed(b *bourse.Broker) bool {
 	ended, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	return b.Publish(ended, bourse.Message{RoutingKey: "nowhere"}) != nil
+	return b.Publish(ended, bourse.Message{RoutingKey: "nowhere", Transient: true}) != nil
 }
 
 // No publisher resumes until usage has fallen from the high to the low watermark.

@@ -84,10 +84,21 @@ func (q *refQueue) takesAgain(m *refMessage) bool {
 	return n == 0 || q.evicts() && !q.tooLarge(m) || !q.evicts() && q.fits(m)
 }
 
+// errorWithoutQueue returns the outcome of publishing a message that reaches no queue.
+func errorWithoutQueue(m *bourse.Message) error {
+	switch {
+	case m.Mandatory:
+		return bourse.ErrUnroutable
+	case m.Exchange == "":
+		return bourse.ErrNotFound
+	}
+	return nil
+}
+
 // goTo offers a publication to each queue that it is routed to.
 func (r *reference) goTo(p *refPublication, routed []*refQueue, err error) {
-	if err == nil && len(routed) == 0 && p.m.Mandatory {
-		err = bourse.ErrUnroutable
+	if err == nil && len(routed) == 0 {
+		err = errorWithoutQueue(&p.m.Message)
 	}
 	if err != nil || len(routed) == 0 {
 		p.known = true
@@ -441,8 +452,8 @@ func (s *sequence) transaction(of *refQueue, acked *bourse.Message) (ms []bourse
 			m.Exchange = "" // several at once do not tell its choice
 		}
 		routed, err := s.ref.route(m.Exchange, m.RoutingKey, m.Headers)
-		if err == nil && len(routed) == 0 && m.Mandatory {
-			err = bourse.ErrUnroutable
+		if err == nil && len(routed) == 0 {
+			err = errorWithoutQueue(&m)
 		}
 		for _, q := range routed {
 			if of == nil {

@@ -100,6 +100,7 @@ func newSequence(t *rapid.T) *sequence {
 		s.declare(s.queue(name))
 	}
 	s.declare(bourse.Exchange{Name: "wide", Kind: bourse.Fanout})
+	s.declare(bourse.Exchange{Name: "plan", Kind: bourse.Fanout}, bourse.Binding{Exchange: "plan", Queue: "plan"})
 	for range 3 {
 		s.declare(s.binding())
 	}

@@ -640,7 +640,8 @@ func (r *reference) fireOne(s *refSchedule, now time.Time) {
 	r.enqueue(m, routed)
 }
 
-// schedule draws a schedule. Its messages go to the queue "plan", where nothing else arrives at those instants.
+// schedule draws a schedule. Its messages go to the queue "plan", where nothing else arrives at those instants. They go through an
+// exchange, because the reference knows no run that waits, as one for a missing queue does.
 func (s *sequence) schedule() bourse.Schedule {
 	x := bourse.Schedule{Name: one(s.t, "schedule", []string{"x", "y"}), CatchUp: one(s.t, "catch up", []bourse.CatchUp{
 		bourse.CatchUpSkip, bourse.CatchUpOne, bourse.CatchUpAll,
@@ -652,7 +653,7 @@ func (s *sequence) schedule() bourse.Schedule {
 		x.TimeZone = one(s.t, "zone", []string{"", "Europe/Berlin", "America/New_York"})
 	}
 	x.Message = bourse.Message{
-		Exchange: one(s.t, "exchange", []string{"", "plan"}), RoutingKey: "plan", Body: []byte("tick"),
+		Exchange: "plan", RoutingKey: "plan", Body: []byte("tick"),
 		Priority: one(s.t, "priority", []uint8{0, 2}), GroupID: one(s.t, "group", []string{"", "g"}),
 		TTL:     one(s.t, "ttl", []time.Duration{0, bourse.NoWait, time.Minute}),
 		Headers: one(s.t, "headers", []map[string]any{nil, {"h": 1}}),

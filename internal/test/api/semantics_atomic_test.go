@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -36,7 +37,7 @@ func TestSemanticsAtomicPublish(t *testing.T) {
 	require.NoError(t, b.PublishAtomic(ctx, []bourse.Message{
 		{Exchange: "all", Body: []byte("one"), Headers: map[string]any{"h": 1}},
 		{RoutingKey: "a", Body: body, Priority: 2, ID: "my id"},
-		{RoutingKey: "nowhere", Body: []byte("dropped")},
+		{Exchange: "none", Body: []byte("dropped")},
 		{RoutingKey: "b", Body: large},
 		{RoutingKey: "a", Body: []byte("later"), Delay: time.Minute},
 		{RoutingKey: "a", Body: []byte("soon over"), TTL: time.Second},
@@ -130,7 +131,7 @@ func TestSemanticsAtomicRefusals(t *testing.T) {
 
 	// At the limits.
 	require.NoError(t, b.PublishAtomic(ctx, nil))
-	require.NoError(t, b.PublishAtomic(ctx, make([]bourse.Message, 255)))
+	require.NoError(t, b.PublishAtomic(ctx, slices.Repeat([]bourse.Message{{Exchange: "none"}}, 255)))
 	require.EqualValues(t, 255, inspect.Stats(t, b).Unroutable)
 	require.NoError(t, b.PublishAtomic(ctx, []bourse.Message{{RoutingKey: "b", Body: make([]byte, 16<<20)}}))
 	d, err := b.Get(ctx, "b")
@@ -214,7 +215,7 @@ func TestSemanticsAtomicRoutedAnew(t *testing.T) {
 	require.Zero(t, stats(t, b, "b").Ready)
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "a"}))
 	e.propose = hook
-	require.NoError(t, b.PublishAtomic(ctx, []bourse.Message{{RoutingKey: "b"}, {RoutingKey: "a"}}))
+	require.NoError(t, b.PublishAtomic(ctx, []bourse.Message{{RoutingKey: "b"}, {RoutingKey: "a", Transient: true}}))
 	require.Equal(t, 1, stats(t, b, "b").Ready)
 	require.EqualValues(t, 1, inspect.Stats(t, b).Unroutable)
 }

@@ -325,7 +325,7 @@ func TestLengthOfTransaction(t *testing.T) {
 		d, err := b.Get(ctx, "in")
 		require.NoError(t, err)
 		m := bourse.Message{RoutingKey: "q"}
-		unrouted := bourse.Message{RoutingKey: "nowhere"}
+		unrouted := bourse.Message{RoutingKey: "nowhere", Transient: true}
 		err = d.AckAndPublish(ctx, bourse.Message{RoutingKey: "in"}, unrouted, m, m, m)
 		requireFull(t, err, 0, "q")
 		var atomic *bourse.AtomicError

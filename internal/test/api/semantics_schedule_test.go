@@ -299,7 +299,7 @@ func TestSemanticsScheduleOverShards(t *testing.T) {
 		bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Binding{Exchange: "all", Queue: "one"},
 		bourse.Binding{Exchange: "all", Queue: "two"},
 		bourse.Schedule{Name: "s", Every: time.Hour, Message: bourse.Message{Exchange: "all"}},
-		bourse.Schedule{Name: "none", Every: time.Hour, Message: bourse.Message{RoutingKey: "none"}})
+		bourse.Schedule{Name: "none", Every: time.Hour, Message: bourse.Message{Exchange: "none"}})
 	advance(t, b, clock, 3*time.Hour)
 	require.Equal(t, hours(1, 2, 3), fires(t, b, "one"))
 	require.Equal(t, hours(1, 2, 3), fires(t, b, "two"))

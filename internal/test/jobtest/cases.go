@@ -190,6 +190,10 @@ var cases = []func(*callers){
 	batchHandlerOutcomePerJob,
 	batchHandlerRunsFlowSteps,
 
+	// publishways.go
+	missingTargets,
+	scheduleWaitsForItsQueue,
+
 	// rabbitmqsettings.go
 	ordersByTopicAndID,
 	delayedExchangeDelaysOnlyItsQueues,

@@ -35,6 +35,7 @@ type request struct {
 	share       share // of a call
 	reserved    bool  // it counts in Client.reserved
 	nonBlocking bool  // from TryPublish: fail instead of waiting for room
+	mayDrop     bool  // it was sent without its Transient, so the server does not know that its queue need not exist
 
 	call    string // "" for a publish
 	payload []byte // the arguments of a call, or the headers of a publish
@@ -209,6 +210,7 @@ func (s *session) sendLocked(r *request) {
 		s.link.End(append(b, s.argumentsOf(r)...))
 	} else {
 		if r.message.Transient && r.sender == nil && slices.Contains(s.features, protocol.FeatureEarlyConfirms) {
+			r.mayDrop = !r.message.NeedsQueue() && !r.message.Mandatory
 			r.message.Transient = false // the message is relayed, and its sender does not learn when this session ends
 		}
 		s.link.End(protocol.AppendPublish(s.link.BeginAs(class, protocol.FramePublish), r.id, r.made, &r.message, r.payload))
@@ -282,6 +284,9 @@ func (r *request) fail(err error) {
 // finish reports the outcome of r. If an earlier session may have carried r out, an error becomes an unknown outcome, unless that session
 // would have given the same error. This includes rejections, because a queue that has stored a publish does not refuse its resend.
 func (r *request) finish(result []byte, err error) {
+	if r.mayDrop && errors.Is(err, engine.ErrNotFound) {
+		err = nil
+	}
 	if err != nil && !r.unknownSince.IsZero() && !r.query {
 		_, rejected := errors.AsType[*backend.RejectedError](err)
 		same := errors.Is(err, engine.ErrInvalid) || errors.Is(err, engine.ErrPrecondition) ||

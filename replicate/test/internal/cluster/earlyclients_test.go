@@ -156,5 +156,6 @@ func TestARelayedClientGetsNoEarlyConfirm(t *testing.T) {
 		}
 		accept()
 		s.ok(confirm.Wait(s.ctx))
+		s.ok(relayed.Publish(s.ctx, bourse.Message{RoutingKey: "gone", Transient: true})) // a reply is still dropped
 	})
 }

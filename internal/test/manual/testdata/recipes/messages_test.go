@@ -16,7 +16,7 @@ import (
 
 func TestPublishSubscribeAndAck(t *testing.T) {
 	withService(t, func(ctx context.Context, t *testing.T, s *service) {
-		require.ErrorIs(t, publishAudit(ctx, s.b, "early"), bourse.ErrUnroutable)
+		require.ErrorIs(t, publishAudit(ctx, s.b, "early"), bourse.ErrNotFound)
 		s.declare(mailQueue(), auditQueue())
 		require.NoError(t, publishAudit(ctx, s.b, "sent"))
 		var seen []string
