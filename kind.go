@@ -250,12 +250,13 @@ type Codec[T any] interface {
 	Decode(body []byte) (T, error)
 }
 
-// JSON returns a Codec that uses encoding/json.
+// JSON returns a Codec that uses encoding/json. It refuses to encode a struct that has fields, none of them exported, and no marshaler,
+// since nothing of it would arrive. As a part of the value, such a struct is accepted while it is zero.
 func JSON[T any]() Codec[T] { return jsonCodec[T]{} }
 
 type jsonCodec[T any] struct{}
 
-func (jsonCodec[T]) Encode(v T) ([]byte, error) { return json.Marshal(v) }
+func (jsonCodec[T]) Encode(v T) ([]byte, error) { return backend.Marshal(v) }
 
 func (jsonCodec[T]) Decode(body []byte) (T, error) {
 	var v T
@@ -531,7 +532,7 @@ func WithResult[T, R any](h func(ctx context.Context, v T, d *Delivery) (R, erro
 		if err != nil {
 			return err
 		}
-		encoded, err := json.Marshal(r)
+		encoded, err := backend.Marshal(r)
 		if err != nil {
 			err = fmt.Errorf("encode the result: %w", err)
 		} else {

@@ -1,8 +1,6 @@
 package durable
 
 import (
-	"encoding"
-	"encoding/json"
 	"reflect"
 	"strconv"
 )
@@ -90,72 +88,3 @@ func setScalars(v reflect.Value, scalars map[string]string, wrapped error) {
 func sameType(a, b any) bool { return reflect.TypeOf(a) == reflect.TypeOf(b) }
 
 const cureLostField = `export the field, or give it the tag json:"-"`
-
-// lostField returns the name of an unexported field in v that has a value, or "".
-func lostField(v any) string { return lostIn(reflect.ValueOf(v), visited{}) }
-
-// visited is the pointers, maps and slices that a search has entered. Even a value that JSON has encoded can have a cycle, in a shadowed
-// field.
-type visited map[reference]bool
-
-type reference struct {
-	typ     reflect.Type
-	address uintptr
-}
-
-// enter records v, and returns false if the search has been there before.
-func (seen visited) enter(v reflect.Value) bool {
-	if kind := v.Kind(); kind != reflect.Pointer && kind != reflect.Map && kind != reflect.Slice {
-		return true
-	}
-	ref := reference{typ: v.Type(), address: v.Pointer()}
-	first := !seen[ref]
-	seen[ref] = true
-	return first
-}
-
-func lostIn(v reflect.Value, seen visited) string {
-	if !v.IsValid() || v.IsZero() || encodesItself(v) || !seen.enter(v) {
-		return ""
-	}
-	//exhaustive:ignore
-	switch v.Kind() {
-	case reflect.Pointer, reflect.Interface:
-		return lostIn(v.Elem(), seen)
-	case reflect.Slice, reflect.Array, reflect.Map:
-		for _, element := range v.Seq2() {
-			if name := lostIn(element, seen); name != "" {
-				return name
-			}
-		}
-	case reflect.Struct:
-		return lostInStruct(v, seen)
-	}
-	return ""
-}
-
-func lostInStruct(v reflect.Value, seen visited) string {
-	for f, field := range v.Fields() {
-		promotes := f.Anonymous && reflect.Indirect(field).Kind() == reflect.Struct
-		switch {
-		case f.Tag.Get("json") == "-" || field.IsZero():
-		case f.Tag.Get("protogen") != "" || f.Name == "sizeCache": // the bookkeeping of protocol buffers
-		case !f.IsExported() && !promotes:
-			return v.Type().String() + "." + f.Name
-		default:
-			if name := lostIn(field, seen); name != "" {
-				return name
-			}
-		}
-	}
-	return ""
-}
-
-// encodesItself reports whether encoding/json leaves v to a method, which it finds on a pointer only if it can take the address.
-func encodesItself(v reflect.Value) bool {
-	t := v.Type()
-	if v.CanAddr() && t.Kind() != reflect.Pointer && t.Kind() != reflect.Interface {
-		t = reflect.PointerTo(t)
-	}
-	return t.Implements(reflect.TypeFor[json.Marshaler]()) || t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
-}

@@ -116,7 +116,10 @@ func TestAVersionIsKept(t *testing.T) {
 
 func TestValuesThatJSONDropsAreLogged(t *testing.T) {
 	type inner struct{ Cents int }
-	type payment struct{ id string }
+	type payment struct {
+		Cents int
+		id    string
+	}
 	type fine struct {
 		inner
 		At    time.Time
@@ -127,11 +130,11 @@ func TestValuesThatJSONDropsAreLogged(t *testing.T) {
 	var value any
 	logged(t, func(ctx context.Context, r *durable.Run) error { return step(ctx, r, "pay", new(0), value) },
 		func(t *testing.T, b *bourse.Broker, count func(string) int) {
-			lost := map[string][]*payment{"a": {nil, {"ch_1"}}}
+			lost := map[string][]*payment{"a": {nil, {id: "ch_1"}}}
 			for i, c := range []struct {
 				value    any
 				warnings int
-			}{{fine{inner{1}, time.Now(), big.NewInt(7), payment{"x"}, 0}, 0}, {lost, 1}, {lost, 1}} {
+			}{{fine{inner{1}, time.Now(), big.NewInt(7), payment{id: "x"}, 0}, 0}, {lost, 1}, {lost, 1}} {
 				value = c.value
 				enqueue(t, b, fmt.Sprint(i))
 				require.Equal(t, c.warnings, count("field=durable_test.payment.id"))

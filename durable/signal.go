@@ -23,7 +23,7 @@ import (
 //
 //   - ErrConflict, ErrTooLate and ErrDead, all of which match ErrPrecondition.
 //   - ErrNotFound: the job has ended or never existed, or the queue does not exist.
-//   - An *InvalidError: the queue has no Queue.Status, or a limit is exceeded.
+//   - An *InvalidError: the queue has no Queue.Status, a limit is exceeded, or bourse.JSON would refuse the value.
 //   - ErrMemoryFull and ErrDiskFull, at once, for a signal that would have to be kept. One that wakes its job is accepted at
 //     Options.MemoryLimit, and below the free disk space that publishes need.
 //   - ErrUnknownOutcome: send the same value again. If that gets ErrNotFound, the first one may have let the job finish.
@@ -36,7 +36,7 @@ func Signal(ctx context.Context, b *bourse.Broker, queue, id, name string, value
 		err = engine.Invalid("value", "cannot be encoded: %v", err)
 	} else {
 		parts := backend.PartsOf(b)
-		if field := lostField(value); field != "" {
+		if field := backend.LostField(value); field != "" {
 			parts.JobHealth.WarnOnce(queue, "", "a signal's value has a field that JSON leaves out, so the job gets it as zero",
 				"id", id, "signal", name, "field", field, "cure", cureLostField)
 		}

@@ -50,7 +50,7 @@ func Step[T any](ctx context.Context, r *Run, name string, f func(ctx context.Co
 		if err != nil {
 			return c.describe(engine.Invalid("value", "cannot be encoded: %v", err))
 		}
-		if field := lostField(result); field != "" {
+		if field := backend.LostField(result); field != "" {
 			r.warn("a step's value has a field that JSON leaves out, so the handler gets it as zero", "step", name, "field", field,
 				"cure", cureLostField)
 		}
@@ -103,7 +103,7 @@ func Continue[T any](ctx context.Context, r *Run, args T) error {
 		if err != nil {
 			return c.describe(engine.Invalid("arguments", "cannot be encoded: %v", err))
 		}
-		if field := lostField(args); field != "" && isJSON(codec) {
+		if field := backend.LostField(args); field != "" && isJSON(codec) {
 			r.warn("the arguments of Continue have a field that JSON leaves out, so the job gets it as zero", "field", field,
 				"cure", cureLostField)
 		}

@@ -38,18 +38,6 @@ func (s *JobSignal) Stored() (value string, _ error) {
 	return value, nil
 }
 
-// EncodeValue returns the JSON of a step's value or of a signal. Unlike json.Marshal it leaves <, > and & as they are: their escapes would
-// take six bytes each of the limit, and make a timeline hard to read.
-func EncodeValue(v any) ([]byte, error) {
-	var text bytes.Buffer
-	encoder := json.NewEncoder(&text)
-	encoder.SetEscapeHTML(false)
-	if err := encoder.Encode(v); err != nil {
-		return nil, err
-	}
-	return bytes.TrimSuffix(text.Bytes(), []byte("\n")), nil
-}
-
 // SameValue reports whether two JSON texts differ at most in white space, escapes and the order of keys. Numbers must be written alike,
 // since a handler can decode 1 into an int, but not 1.0.
 func SameValue(a, b string) bool {
