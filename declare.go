@@ -42,6 +42,9 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 	if err == nil {
 		err = b.backend.Declare(ctx, ds)
 	}
+	if kept := b.keepingSkip(ctx, err, declarations); kept != nil {
+		err = b.declareOverSkip(ctx, declarations, kept)
+	}
 	if err != nil {
 		return errorf("declare: %w%s", err, conflictRemedy(err))
 	}
@@ -59,6 +62,9 @@ func (b *Broker) CheckContext(ctx context.Context, declarations ...Declaration) 
 			err = b.backend.Check(ctx, ds)
 			return err == nil, err // the backend has confirmed a mismatch
 		})
+	}
+	if kept := b.keepingSkip(ctx, err, declarations); kept != nil {
+		err = b.backend.Check(ctx, kept)
 	}
 	if err != nil {
 		return errorf("check: %w%s", err, conflictRemedy(err))
@@ -125,6 +131,9 @@ func (b *Broker) Update(ctx context.Context, d Declaration) error {
 	if err == nil {
 		err = b.backend.Update(ctx, ds[0])
 	}
+	if kept := b.keepingSkip(ctx, err, []Declaration{d}); kept != nil {
+		err = b.backend.Update(ctx, kept[0])
+	}
 	if err != nil {
 		return errorf("update: %w", err)
 	}
@@ -161,6 +170,9 @@ func (b *Broker) Reconcile(ctx context.Context, opts ReconcileOptions, declarati
 		}
 	}
 	done, err := b.backend.Reconcile(ctx, backend.ReconcileOptions(opts), ds)
+	if kept := b.keepingSkip(ctx, err, declarations); kept != nil {
+		done, err = b.backend.Reconcile(ctx, backend.ReconcileOptions(opts), kept)
+	}
 	if err != nil {
 		return nil, errorf("reconcile: %w", err)
 	}
@@ -454,7 +466,7 @@ func declarationOf(d model.Declaration) Declaration {
 		d.Message.CloneContent()
 		m := *messageOf(&d.Message)
 		return Schedule{
-			Name: d.Name, Cron: d.Cron, Every: d.Every, TimeZone: d.TimeZone, CatchUp: CatchUp(d.CatchUp), Message: m,
+			Name: d.Name, Cron: d.Cron, Every: d.Every, TimeZone: d.TimeZone, CatchUp: catchUpOf(d.CatchUp), Message: m,
 			SkipIfUnfinished: d.SkipIfUnfinished,
 		}
 	}

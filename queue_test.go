@@ -87,7 +87,7 @@ func TestLimitsAreThoseOfTheMachine(t *testing.T) {
 		"BumpWaiting":         {BumpWaiting, model.BumpWaiting},
 		"CatchUpAll":          {CatchUpAll, model.CatchUpAll},
 		"CatchUpOne":          {CatchUpOne, model.CatchUpOne},
-		"CatchUpSkip":         {CatchUpSkip, model.CatchUpSkip},
+		"CatchUpSkip":         {CatchUpSkip.stored(), model.CatchUpSkip},
 		"ConsistentHash":      {ConsistentHash, route.ConsistentHash},
 		"DeadLetterHead":      {DeadLetterHead, model.DeadLetterHead},
 		"DebounceWaiting":     {DebounceWaiting, model.DebounceWaiting},

@@ -3,9 +3,12 @@ package bourse
 import (
 	"context"
 	"crypto/rand"
+	"errors"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -36,6 +39,9 @@ type Schedule struct {
 	// As in Vixie cron, a day must match either day field if both are restricted: 0 9 1,15 * MON is the 1st, the 15th and every Monday. If
 	// one of them starts with *, a day must match both: 0 9 */2 * MON is every Monday with an odd date.
 	//
+	// A ? stands for * in a day field. With ? as the day of month, write the days of the week by name: Quartz counts them from Sunday as 1,
+	// so numbers are refused there. So is a step beyond its field, such as */90 for minutes.
+	//
 	// At a daylight saving time change, a schedule whose hour is * runs in every hour that elapses, including a repeated one. Any other
 	// schedule runs once: a repeated time at its first occurrence, and a skipped time at the moment of the change.
 	Cron string
@@ -47,7 +53,8 @@ type Schedule struct {
 	// is as old as the Go release, and then the rules built into bourse, whose use logs a warning. A new schedule in an unknown zone is
 	// refused. An existing one is suspended (see ScheduleStats.Waiting), and resumes according to CatchUp once the zone is known.
 	TimeZone string
-	// CatchUp is the policy for runs that were missed during downtime, or because the clock jumped forward.
+	// CatchUp is the policy for runs that were missed during downtime, or because the clock jumped forward. The default is CatchUpOne.
+	// A schedule that is stored with CatchUpSkip and declared without a policy gets the default, even by Broker.Declare.
 	CatchUp CatchUp
 	// Message is the message to publish, without ID, Timestamp, Delay, DeliverAt or Mandatory. Its exchange or queue need not exist yet.
 	// For a job, use the result of Kind.Message: Mux finds no handler for a message without a kind.
@@ -63,15 +70,33 @@ type Schedule struct {
 type CatchUp uint8
 
 const (
-	// CatchUpSkip, the default, skips missed runs, except the latest if it is at most a minute late. See ScheduleStats.Missed.
-	CatchUpSkip CatchUp = iota
-	// CatchUpOne publishes the latest missed run, however late, and skips the others.
-	CatchUpOne
+	// CatchUpOne, the default, publishes the latest missed run, however late, and skips the others.
+	CatchUpOne CatchUp = 1 + iota
 	// CatchUpAll publishes all missed runs in order. Beyond MaxCatchUp it skips the oldest.
 	CatchUpAll
+	// CatchUpSkip skips missed runs, except the latest if it is at most a minute late. See ScheduleStats.Missed.
+	CatchUpSkip
 )
 
-func (c CatchUp) String() string { return model.CatchUp(c).String() }
+func (c CatchUp) String() string { return c.stored().String() }
+
+// stored returns the value of c in logs and in the protocol, where CatchUpSkip is 0.
+func (c CatchUp) stored() model.CatchUp {
+	switch c { //nolint:exhaustive // the others have the same value there
+	case 0:
+		return model.CatchUpOne
+	case CatchUpSkip:
+		return model.CatchUpSkip
+	}
+	return model.CatchUp(c)
+}
+
+func catchUpOf(c model.CatchUp) CatchUp {
+	if c == model.CatchUpSkip {
+		return CatchUpSkip
+	}
+	return CatchUp(c)
+}
 
 // Limits of schedules.
 const (
@@ -167,9 +192,63 @@ func scheduleError(verb, name string, err error) error {
 	return errorf("%s schedule %.255q: %w", verb, name, err)
 }
 
+// keepingSkip is for a call that was refused with err, perhaps only because it would have replaced a stored CatchUpSkip by the default. A
+// program that has not changed its schedules must still start. So keepingSkip returns the declarations with CatchUpSkip in those
+// schedules, or nil if there are none.
+func (b *Broker) keepingSkip(ctx context.Context, err error, declarations []Declaration) (kept []model.Declaration) {
+	isDefault := func(d Declaration) bool {
+		s, ok := d.(Schedule)
+		return ok && s.CatchUp == 0
+	}
+	if !errors.Is(err, ErrPrecondition) && !errors.Is(err, ErrDiskFull) || !slices.ContainsFunc(declarations, isDefault) {
+		return nil
+	}
+	t, err := b.askTopology(ctx)
+	if err != nil {
+		return nil
+	}
+	changed := false
+	kept, _ = converted(declarations, func([]model.Declaration) error { return nil }) // the refused call has validated them
+	for i, d := range kept {
+		s, _ := d.(model.Schedule)
+		if have, exists := t.Schedule(s.Name); exists && have.CatchUp == model.CatchUpSkip && isDefault(declarations[i]) {
+			s.CatchUp = model.CatchUpSkip
+			kept[i] = s
+			changed = true
+		}
+	}
+	if !changed {
+		return nil
+	}
+	return kept
+}
+
+// declareOverSkip is Declare with the default in place of a stored CatchUpSkip. kept is the result of keepingSkip.
+//
+// The policy must change in the call that ends the hold of Options.ScheduleWait, or the run that this deploy has missed would be skipped.
+// It stays on a full disk, and while the server or a member is of a release where a Declare without a policy would then be refused.
+func (b *Broker) declareOverSkip(ctx context.Context, declarations []Declaration, kept []model.Declaration) error {
+	err := b.backend.NeedSafeDefaults(ctx)
+	if errors.Is(err, ErrInvalid) || errors.Is(err, backend.ErrUnsupported) || errors.Is(err, ErrDiskFull) { // ErrOldMember is invalid too
+		return b.backend.Declare(ctx, kept)
+	} else if err != nil {
+		return err
+	}
+	planned, err := b.backend.Reconcile(ctx, backend.ReconcileOptions{DryRun: true}, slices.Clone(kept))
+	conflicts := slices.ContainsFunc(planned.Differences, func(d model.Difference) bool { return d.Kind != model.Created })
+	if err == nil && !conflicts {
+		wanted, _ := converted(declarations, model.ValidateDeclarations) // they were valid before
+		_, err = b.backend.Reconcile(ctx, backend.ReconcileOptions{}, wanted)
+		if !errors.Is(err, ErrDiskFull) {
+			return err
+		}
+	}
+	return b.backend.Declare(ctx, kept)
+}
+
 func (d Schedule) settings() model.Schedule {
 	return model.Schedule{
 		Name: d.Name, Cron: strings.Join(strings.Fields(d.Cron), " "), Every: d.Every, TimeZone: d.TimeZone,
-		CatchUp: model.CatchUp(d.CatchUp), Message: *d.Message.plain(), SkipIfUnfinished: d.SkipIfUnfinished,
+		CatchUp: d.CatchUp.stored(), Message: *d.Message.plain(), SkipIfUnfinished: d.SkipIfUnfinished,
 	}
 }

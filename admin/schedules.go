@@ -34,11 +34,12 @@ type scheduleSettingsJSON struct {
 	SkipIfUnfinished bool `json:"skip_if_unfinished,omitempty"`
 }
 
-var catchUpsInJSON = []string{"skip", "one", "all"}
+// catchUpsInJSON has the names of the policies, from bourse.CatchUpOne on.
+var catchUpsInJSON = []string{"one", "all", "skip"}
 
 func scheduleSettingsToJSON(d bourse.Schedule) scheduleSettingsJSON {
 	return scheduleSettingsJSON{
-		d.Cron, apijson.Millis(d.Every), d.TimeZone, catchUpsInJSON[d.CatchUp], publishToJSON(&d.Message), d.SkipIfUnfinished,
+		d.Cron, apijson.Millis(d.Every), d.TimeZone, d.CatchUp.String(), publishToJSON(&d.Message), d.SkipIfUnfinished,
 	}
 }
 
@@ -99,9 +100,13 @@ func (s *server) putSchedule(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	catchUp, err := apijson.IndexOfName("catch_up", cmp.Or(j.CatchUp, catchUpsInJSON[0]), catchUpsInJSON)
-	if err != nil {
-		return nil, err
+	var catchUp bourse.CatchUp
+	if j.CatchUp != "" {
+		i, err := apijson.IndexOfName("catch_up", j.CatchUp, catchUpsInJSON)
+		if err != nil {
+			return nil, err
+		}
+		catchUp = bourse.CatchUpOne + bourse.CatchUp(i)
 	}
 	m, err := j.Message.message()
 	if err != nil {
@@ -114,7 +119,7 @@ func (s *server) putSchedule(r *request) (any, error) {
 		return nil, err
 	}
 	d := bourse.Schedule{
-		Name: r.name, Cron: j.Cron, Every: time.Duration(j.Every), TimeZone: j.TimeZone, CatchUp: bourse.CatchUp(catchUp), Message: m,
+		Name: r.name, Cron: j.Cron, Every: time.Duration(j.Every), TimeZone: j.TimeZone, CatchUp: catchUp, Message: m,
 		SkipIfUnfinished: j.SkipIfUnfinished,
 	}
 	err = s.b.Declare(r.ctx, d)

@@ -13,7 +13,8 @@ func TestScheduleControls(t *testing.T) {
 	const name = "<b>nightly</b>"
 	opts := bourse.Options{Dir: t.TempDir(), Preallocate: 1}
 	s := newSite(t, opts)
-	s.declare(bourse.JobQueue("mail"), bourse.Schedule{Name: name, Every: 24 * time.Hour, Message: bourse.Message{RoutingKey: "mail"}})
+	s.declare(bourse.JobQueue("mail"),
+		bourse.Schedule{Name: name, Every: 24 * time.Hour, CatchUp: bourse.CatchUpSkip, Message: bourse.Message{RoutingKey: "mail"}})
 	s.clock.Advance(time.Minute)
 	s.check(s.b.Close())
 	s.clock.Advance(30 * time.Hour)

@@ -94,6 +94,9 @@ type Declarer interface {
 	// Reconcile creates, updates and prunes in one commit, and returns the differences.
 	Reconcile(ctx context.Context, opts ReconcileOptions, ds []model.Declaration) (model.Reconciled, error)
 
+	// NeedSafeDefaults returns nil once the broker, and every member of its cluster, has engine.FeatureSafeDefaults.
+	NeedSafeDefaults(ctx context.Context) error
+
 	// Delete removes all of ds, or nothing if one of them does not meet the conditions.
 	Delete(ctx context.Context, only model.RemoveOnly, ds []model.Declaration) error
 }

@@ -51,6 +51,7 @@ func TestScheduleControlsAndReschedule(t *testing.T) {
 	everywhere(t, func(t *testing.T, p testBroker) {
 		p.with(func(b *bourse.Broker) {
 			nightly := bourse.Schedule{Name: "a/b", Every: 24 * time.Hour, Message: bourse.Message{RoutingKey: "reports"}}
+			nightly.CatchUp = bourse.CatchUpSkip
 			require.NoError(t, b.Declare(t.Context(), bourse.Queue{Name: "reports"}, nightly))
 		})
 		p.fails(`no schedule "a"`, "pause-schedule", "a")

@@ -80,6 +80,10 @@ func (b *Broker) Check(ctx context.Context, ds []model.Declaration) error {
 	})
 }
 
+func (b *Broker) NeedSafeDefaults(ctx context.Context) error {
+	return b.Mode.Need(ctx, engine.FeatureSafeDefaults, "Schedule.CatchUp")
+}
+
 func (b *Broker) Delete(ctx context.Context, only model.RemoveOnly, ds []model.Declaration) error {
 	if err := cmp.Or(b.Routes.Load().AdmitRemoval(ds), b.CheckOpen()); err != nil {
 		return err

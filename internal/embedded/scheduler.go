@@ -1,7 +1,9 @@
 package embedded
 
 import (
+	"context"
 	"errors"
+	"log/slog"
 	"maps"
 	"slices"
 	"time"
@@ -78,6 +80,9 @@ func (s *scheduler) runDue(id *model.ScheduleID) {
 		return
 	}
 	r.command = cron.Decide(&a, &tt, asOf)
+	if a.CatchUp != model.CatchUpOne { // That policy makes up for all missed runs with one.
+		r.skipLevel = slog.LevelWarn
+	}
 	if a.Back && first.Setbacks.AtStart() {
 		s.awaitCorrection(&a, &tt, &r.command)
 	}
@@ -157,6 +162,7 @@ type scheduleRun struct {
 	message   model.Message
 	body      *model.Compressed // the compressed body; nil: not compressed
 	targets   []model.QueueID
+	skipLevel slog.Level // at which skipped runs are logged
 }
 
 // AppendTo never dates the command before the run. If the clock was set back after the run was decided, the machine would otherwise find
@@ -176,8 +182,8 @@ func (r *scheduleRun) Durable() bool { return true }
 func (r *scheduleRun) Done(a engine.Answer, err error) {
 	switch {
 	case err == nil && a.Code == machine.AnswerOK && r.command.Skipped > 0 && r.command.Outcome != model.OutcomeOverlap:
-		r.scheduler.broker.Log.Warn("a schedule was late, and skips its missed runs",
-			"schedule", r.name, "count", r.command.Skipped, "cure", "Schedule.CatchUp")
+		r.scheduler.broker.Log.Log(context.Background(), r.skipLevel, "a schedule was late, and skips its missed runs",
+			"schedule", r.name, "count", r.command.Skipped)
 	case err != nil:
 		r.scheduler.refused(r, err)
 	case a.Code == machine.AnswerGone:

@@ -35,7 +35,7 @@ type Schedule struct {
 	SkipIfUnfinished bool // a run is skipped while the last job is in its queue
 }
 
-// CatchUp says what happens to missed runs of a Schedule: CatchUpSkip, which is the default, CatchUpOne or CatchUpAll.
+// CatchUp says what happens to missed runs of a Schedule: the values are stored, and differ from those of bourse.CatchUp.
 type CatchUp uint8
 
 const (

@@ -210,7 +210,7 @@ func TestIdleScheduleIsLogged(t *testing.T) {
 	opts.Logger = slog.New(slog.NewTextHandler(l, nil))
 	b := open(t, opts, bourse.Queue{Name: "mail"},
 		bourse.Schedule{Name: "astray", Every: time.Hour, Message: bourse.Message{Exchange: "mial"}},
-		bourse.Schedule{Name: "right", Every: time.Hour, Message: bourse.Message{RoutingKey: "mail"}})
+		bourse.Schedule{Name: "right", Every: time.Hour, CatchUp: bourse.CatchUpSkip, Message: bourse.Message{RoutingKey: "mail"}})
 	require.NoError(t, b.Pause(ctx, "mail")) // or the log would say that it has no worker
 	advance(t, b, clock, 3*time.Hour)
 	const dropped = `level=WARN msg="the message of a schedule is dropped, since it is unroutable" `
@@ -219,10 +219,9 @@ func TestIdleScheduleIsLogged(t *testing.T) {
 	require.NoError(t, b.Close())
 	for limit := clock.Now().Add(5*time.Hour + 2*time.Minute); brokertest.Step(clock, limit); {
 	}
-	b = open(t, opts, bourse.Schedule{Name: "right", Every: time.Hour, Message: bourse.Message{RoutingKey: "mail"}})
+	b = open(t, opts, bourse.Schedule{Name: "right", Every: time.Hour, CatchUp: bourse.CatchUpSkip, Message: bourse.Message{RoutingKey: "mail"}})
 	barrier(t, b, clock)
-	require.Equal(t, []string{`level=WARN msg="a schedule was late, and skips its missed runs" schedule=right count=5 ` +
-		`cure=Schedule.CatchUp`}, l.flushed(t, b))
+	require.Equal(t, []string{`level=WARN msg="a schedule was late, and skips its missed runs" schedule=right count=5`}, l.flushed(t, b))
 }
 
 // Goal: whatever a log handler does, the broker keeps running. Method: handlers that block, panic or call the broker get a record from the

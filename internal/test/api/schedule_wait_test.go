@@ -146,6 +146,7 @@ func TestScheduleWaitSkipsNoRun(t *testing.T) {
 // A run that a full queue keeps back after the wait is late for that reason, and CatchUpSkip skips it.
 func TestScheduleWaitExcusesOnlyItself(t *testing.T) {
 	s := hourly("s", "run")
+	s.CatchUp = bourse.CatchUpSkip
 	s.Message.RoutingKey = "full"
 	d := newDeploy(t, bourse.Options{}, time.Hour, s, bourse.Queue{Name: "full", MaxMessages: 1})
 	send(t, d.b, "full", "in the way")

@@ -486,14 +486,14 @@ func TestSemanticsUpdateScheduleThatIsDue(t *testing.T) {
 		{"other times, the last", bourse.Schedule{Cron: "1-59/2 * * * *", CatchUp: bourse.CatchUpOne}, []int{3, 5, 7}, 1},
 		{"rarer", bourse.Schedule{Cron: "7 * * * *", CatchUp: bourse.CatchUpOne}, []int{2, 7}, 0},
 		{"a slower rate", bourse.Schedule{Every: 5 * time.Minute, CatchUp: bourse.CatchUpOne}, []int{2, 7}, 0},
-		{"too late", bourse.Schedule{Cron: "7 * * * *"}, []int{7}, 1},
+		{"too late", bourse.Schedule{Cron: "7 * * * *", CatchUp: bourse.CatchUpSkip}, []int{7}, 1},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 				require.NoError(t, err)
 				require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "full", MaxMessages: 1}, bourse.Queue{Name: "q"},
-					bourse.Schedule{Name: "s", Every: time.Minute, Message: bourse.Message{RoutingKey: "full"}}))
+					bourse.Schedule{Name: "s", Every: time.Minute, CatchUp: bourse.CatchUpSkip, Message: bourse.Message{RoutingKey: "full"}}))
 				start := time.Now()
 				<-time.After(4*time.Minute + 30*time.Second)
 				require.EqualValues(t, 1, schedule(t, b, "s").Fired)
@@ -629,7 +629,7 @@ func TestSemanticsScheduleRefused(t *testing.T) {
 		{bourse.Schedule{Name: "s", Cron: "@hourly"}, bourse.ErrPrecondition, `Cron is "", declared "@hourly"`},
 		{bourse.Schedule{Name: "c", Cron: "@daily", TimeZone: "Asia/Tokyo"}, bourse.ErrPrecondition,
 			`TimeZone is "UTC", declared "Asia/Tokyo"`},
-		{bourse.Schedule{Name: "s", Every: time.Hour, CatchUp: bourse.CatchUpAll}, bourse.ErrPrecondition, "CatchUp is skip, declared all"},
+		{bourse.Schedule{Name: "s", Every: time.Hour, CatchUp: bourse.CatchUpAll}, bourse.ErrPrecondition, "CatchUp is one, declared all"},
 		{bourse.Schedule{Name: "s", Every: time.Hour, Message: bourse.Message{Exchange: "x"}}, bourse.ErrPrecondition, "Message.Exchange"},
 		{bourse.Schedule{Name: "s", Every: time.Hour, Message: bourse.Message{RoutingKey: "x"}}, bourse.ErrPrecondition,
 			"Message.RoutingKey"},

@@ -16,18 +16,20 @@ func Program() []bourse.Declaration {
 	return []bourse.Declaration{
 		bourse.Exchange{Name: "x"}, bourse.Queue{Name: "q", MaxRetries: 7}, bourse.Binding{Exchange: "x", Queue: "q"},
 		bourse.Queue{Name: "expiring", Expires: time.Hour}, bourse.Schedule{Name: "daily", Every: 24 * time.Hour},
+		bourse.Schedule{Name: "skipping", Every: 24 * time.Hour},
 	}
 }
 
 var tenantLimits = bourse.GroupLimits{Rate: bourse.Rate{Deliveries: 5}}
 
 // Install gives b the declarations of Program at version 1. By then "q" was updated once, and is paused. So is one of its message
-// groups, which has limits too.
+// groups, which has limits too. One schedule is stored with CatchUpSkip, which only a disk with free space can replace by the default.
 func Install(ctx context.Context, t *testing.T, b *bourse.Broker) {
 	t.Helper()
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 	_, err := b.Reconcile(ctx, bourse.ReconcileOptions{Version: 1}, Program()...)
 	require.NoError(t, err)
+	require.NoError(t, b.Update(ctx, bourse.Schedule{Name: "skipping", Every: 24 * time.Hour, CatchUp: bourse.CatchUpSkip}))
 	require.NoError(t, b.Pause(ctx, "q"))
 	require.NoError(t, b.PauseGroup(ctx, "q", "tenant"))
 	require.NoError(t, b.SetGroupLimits(ctx, "q", "tenant", tenantLimits))
@@ -51,6 +53,7 @@ func StartOnFullDisk(ctx context.Context, t *testing.T, b *bourse.Broker) {
 	require.NoError(t, b.Declare(ctx, Program()...))
 	require.NoError(t, b.Update(ctx, Program()[1]))
 	require.NoError(t, b.Update(ctx, Program()[4]))
+	require.NoError(t, b.Update(ctx, Program()[5]))
 
 	replies := bourse.Queue{Name: "replies", Transient: true, Exclusive: true}
 	changes, err = reconcile(3, append(Program(), replies)...)

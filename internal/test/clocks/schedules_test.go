@@ -18,11 +18,11 @@ const period = 30 * time.Minute
 type schedule bourse.Schedule
 
 var schedules = map[string]schedule{
-	"Cron, CatchUpSkip":        {Cron: "*/30 * * * *"},
+	"Cron, CatchUpSkip":        {Cron: "*/30 * * * *", CatchUp: bourse.CatchUpSkip},
 	"Cron, CatchUpOne":         {Cron: "*/30 * * * *", CatchUp: bourse.CatchUpOne},
 	"Cron, CatchUpAll":         {Cron: "*/30 * * * *", CatchUp: bourse.CatchUpAll},
 	"Cron by hour, CatchUpAll": {Cron: "0,30 0-23 * * *", CatchUp: bourse.CatchUpAll}, // it has other rules for a clock that goes back
-	"Every, CatchUpSkip":       {Every: period},
+	"Every, CatchUpSkip":       {Every: period, CatchUp: bourse.CatchUpSkip},
 	"Every, CatchUpOne":        {Every: period, CatchUp: bourse.CatchUpOne},
 	"Every, CatchUpAll":        {Every: period, CatchUp: bourse.CatchUpAll},
 }

@@ -45,6 +45,10 @@ func (c *Client) Reconcile(ctx context.Context, opts backend.ReconcileOptions, d
 	return done, c.schedules.declared(err, ds...)
 }
 
+func (c *Client) NeedSafeDefaults(ctx context.Context) error {
+	return errorOf(query(ctx, c, protocol.NeedSafeDefaults, protocol.None{}))
+}
+
 func (c *Client) Delete(ctx context.Context, only model.RemoveOnly, ds []model.Declaration) error {
 	for i, d := range ds {
 		ds[i] = model.Identity(d) // its other fields are not validated, and may have no encoding

@@ -84,6 +84,9 @@ var (
 	SearchJobs      = newCall[backend.JobSearch, backend.FoundJobs]("searchJobs")
 	NeedLargeValues = newCall[None, None]("needLargeValues")
 
+	// NeedSafeDefaults is also among Hello.Features if the client sends model.CatchUpSkip only for a schedule that asks for it.
+	NeedSafeDefaults = newCall[None, None]("needSafeDefaults")
+
 	// Locate says which node leads a queue, and whether the client can leave its session.
 	Locate = newCall[Queue, Located]("locate")
 	// Backup returns the next piece of a backup, and an empty one at its end.

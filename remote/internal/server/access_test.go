@@ -225,6 +225,7 @@ func permissionCases() []permissionCase {
 		needs(protocol.SearchJobs, backend.JobSearch{Queue: "q", Limit: 1, Scan: 1}, consume),
 		needs(protocol.EraseHistory, backend.Erasure{Queue: "q"}, consume),
 		needs(protocol.NeedLargeValues, protocol.None{}),
+		needs(protocol.NeedSafeDefaults, protocol.None{}),
 		needs(protocol.Change, protocol.Changing{Locator: at, Change: backend.Change{What: model.ChangeCancel}}, consume),
 		needs(protocol.Reschedule, protocol.Changing{
 			Locator: at, Change: backend.Change{What: model.ChangeReschedule, Due: time.Unix(1, 0)},

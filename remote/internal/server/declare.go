@@ -29,6 +29,9 @@ func init() {
 	handle(protocol.Reconcile, afterPublishes, (*session).reconcile)
 	handleAction(protocol.Delete, afterPublishes, (*session).delete)
 	handleAction(protocol.Check, afterPublishes, (*session).check)
+	handleAction(protocol.NeedSafeDefaults, atOnce, func(c *session, ctx context.Context, _ protocol.None) error {
+		return c.backend.NeedSafeDefaults(ctx)
+	})
 	handleAction(protocol.ReleaseSchedules, atOnce, func(c *session, _ context.Context, a protocol.Schedules) error {
 		if err := backend.CheckCount(len(a.Schedules)); err != nil {
 			return err
