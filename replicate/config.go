@@ -190,22 +190,23 @@ type Config struct {
 	// InsecureLoopback turns off TLS, for tests and for trying things out. All Members and Listen must be loopback addresses.
 	InsecureLoopback bool
 
-	// OnFailure keeps the process alive when the node cannot go on: a write or fsync has failed, Dir was deleted, or its data has turned
-	// out to be corrupt, stale or of a cluster that must yield. Without it the node ends the process with a panic that cannot be recovered.
+	// OnFailure, if not nil, is called once when the node has failed: a write or fsync has failed, Dir was deleted, or its data has turned
+	// out to be corrupt, stale or of a cluster that must yield. A program needs it only if it has no call that waits, such as Work.
 	//
-	// With it the node stops taking part, as if its process had ended, and calls OnFailure once. The error matches bourse.ErrStorage and
-	// has the cause. All calls of the broker return it, also those that were waiting, and Health.Live is false. Shut the application down
-	// then, and let its supervisor restart it: the directory may stay locked until the process ends. The node then also fails if its
-	// machine has replaced the IP address that it advertises by default, since a restart cures that.
+	// With or without it, a failed node stops taking part, as if its process had ended. The error matches bourse.ErrStorage and has the
+	// cause. All calls of the broker return it, also those that were waiting, and Health.Live is false. Shut the application down then,
+	// and let its supervisor restart it: the directory may stay locked until the process ends. A lack of file descriptors, inodes or disk
+	// space is no failure: the node waits, and reports a problem.
+	//
+	// With OnFailure the node also fails if its machine has replaced the IP address that it advertises by default, since a restart cures
+	// that. Without it, that is the problem "unreachable".
 	//
 	// It runs on a goroutine of its own, and may call Close or Shutdown. A panic in it is logged. The cancel function of
-	// context.WithCancelCause fits. A lack of file descriptors, inodes or disk space is no failure: the node waits, and reports a problem.
-	// A panic that comes from a bug in bourse or Dragonboat still ends the process.
+	// context.WithCancelCause fits.
 	OnFailure func(error) `json:"-"`
 
-	// Logger receives the log records of the node. Default: nothing is logged. Dragonboat has one logger for the
-	// whole process, so its records go to the Logger of the node that was started last. The handler is called like that
-	// of bourse.Options.Logger.
+	// Logger receives the log records of the node. Nil means slog.Default. Dragonboat has one logger for the whole process, so its records
+	// go to the Logger of the node that was started last. The handler is called like that of bourse.Options.Logger.
 	Logger *slog.Logger
 
 	seams seam.Seams // zero, except in tests

@@ -62,7 +62,7 @@
 // # Crash-only design
 //
 // A node fails when it cannot write or fsync its log, since it could otherwise confirm data that it has not stored. It also fails once if
-// it discovers at run time that its data is corrupt or stale. It then ends the process, or calls Config.OnFailure if that is set. Run nodes
-// under a supervisor; restarting is always safe. A lack of file descriptors, inodes or disk space is no failure. Nor is it one that a node
-// was removed or replaced: it shuts its broker down, see [Node.Removed].
+// it discovers at run time that its data is corrupt or stale. All calls of its broker then return bourse.ErrStorage, and Health.Live is
+// false. Exit on that error, and run nodes under a supervisor; restarting is always safe. A lack of file descriptors, inodes or disk space
+// is no failure. Nor is it one that a node was removed or replaced: it shuts its broker down, see [Node.Removed].
 package replicate

@@ -22,7 +22,7 @@ import (
 //	BOURSE_ZONE, BOURSE_SECRET, BOURSE_PREVIOUS_SECRET; each of these also with _FILE, which names a file with the value, and wins
 //
 // An empty variable counts as unset. The error names each variable that cannot be parsed or whose file cannot be read. Start validates the
-// values. Set Logger in the result.
+// values.
 func ConfigFromEnv() (Config, error) {
 	var e environment
 	cfg := Config{

@@ -92,6 +92,8 @@ type Node struct {
 	reviver     *revive.Reviver
 	starter     *bootstrap.Starter
 
+	stranded chan struct{} // closed when a write of a Pebble store has failed, whose goroutine then blocks for ever
+
 	closeOnce chansync.Once
 	closeErr  error
 }
@@ -140,13 +142,27 @@ func startNode(cfg Config, moreGroups bool) (*Node, error) {
 	}
 	n := newNode(cfg, at)
 	n.moreGroups = moreGroups
-	if err := n.starter.Start(); err != nil {
-		n.starter.Release()
-		datadir.Unclaim(cfg.Dir)
+	if err := n.open(); err != nil {
 		return nil, fmt.Errorf("replicate: start node %s in %s: %w", cfg.nodeName(), cfg.Dir, err)
 	}
 	n.run()
 	return n, nil
+}
+
+// open opens the directory and the transport, and releases both after an error.
+func (n *Node) open() error {
+	result := make(chan error, 1)
+	go func() { result <- n.starter.Start() }() // It is waited for below, unless it is stranded.
+	select {
+	case err := <-result:
+		if err != nil {
+			n.starter.Release()
+			datadir.Unclaim(n.cfg.Dir)
+		}
+		return err
+	case <-n.stranded:
+		return n.Close()
+	}
 }
 
 // run starts the background goroutines of the parts. They end with Close, which waits for them.
@@ -175,7 +191,7 @@ func (n *Node) run() {
 
 // Close implements bourse.Engine. It closes the logs, hands over the groups that this node leads, and releases
 // RaftAddress. It gives up with ErrStorage if the disk hangs, or if the node has to wait for file descriptors or disk space. The directory
-// stays locked for as long as that lasts. A node that has failed returns its failure; see Config.OnFailure.
+// stays locked for as long as that lasts. A node that has failed returns its failure.
 func (n *Node) Close() error {
 	n.closeOnce.Do(func() { n.closeErr = n.disk.UnlessStuck(n.close) })
 	return cmp.Or(n.disk.Failure(), n.closeErr)

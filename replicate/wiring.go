@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"sync"
 	"time"
 
 	pb "github.com/lni/dragonboat/v4/raftpb"
@@ -89,16 +90,15 @@ func (n *Node) wireFaults() {
 	n.disk.SetObstacle(n.shortages.Obstacle)
 	n.failure = &crash.Handler{
 		Logger: cfg.Logger, Disk: n.disk, OnFailure: cfg.OnFailure,
-		Exit:    crash.Exit,
 		Isolate: n.isolate,
 		Close:   func() { _ = n.Close() }, // it returns the failure
 	}
-	if cfg.seams.Exit != nil {
-		n.failure.Exit = cfg.seams.Exit
-	}
+	n.stranded = make(chan struct{})
+	strand := sync.OnceFunc(func() { close(n.stranded) })
 	datadir.SetFaults(cfg.Dir, datadir.Faults{Shortages: n.shortages, Lost: func(err error) {
 		n.failure.Fail(err)
 		n.disk.Abandon()
+		strand()
 	}})
 }
 

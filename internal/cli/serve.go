@@ -18,6 +18,9 @@ type Served struct {
 	Facts  [][2]string // labels and values, which are printed with the addresses
 	// Ended is closed once the broker has shut itself down, which is no error.
 	Ended <-chan struct{}
+	// Failure returns the error of a node that has failed, or nil. It takes the place of the liveness probe, which also fails while a
+	// node leaves its cluster.
+	Failure func() error
 	// BeforeStop runs after a signal and -stop-delay. The broker shuts down even if it fails.
 	BeforeStop func() error
 	// SetDefinitions gets a text that identifies the file of -definitions, at the start and after each reload.
@@ -158,14 +161,19 @@ func (cfg *serveConfig) bind(ls *listeners) (ports servePorts, err error) {
 func (cfg *serveConfig) await(running context.Context, s Served, failure <-chan error) error {
 	watching, stopWatching := context.WithCancel(running)
 	defer stopWatching()
+	dead := cfg.watchLiveness(watching, s)
 	select {
-	case err := <-cfg.watchLiveness(watching, s):
+	case err := <-dead:
 		return err
 	case err := <-failure:
 		if s.Ended == nil || backend.HealthOf(s.Broker).Live {
 			return err
 		}
-		<-s.Ended // the server has ended only because the broker is closing
+		select { // the server has ended only because the broker is closing
+		case <-s.Ended:
+		case <-dead:
+		case <-running.Done():
+		}
 	case <-s.Ended:
 	case <-running.Done():
 		cfg.broker.Logger.Info("stopping; a second signal ends the process at once")

@@ -15,8 +15,8 @@ const maxLivenessFailures = 10
 
 // watchLiveness reports a broker that needs a restart, until ctx ends. Docker and systemd restart only a process that exits.
 func (cfg *serveConfig) watchLiveness(ctx context.Context, s Served) <-chan error {
-	if s.Ended != nil { // a cluster node ends its process by itself
-		return nil
+	if s.Failure != nil {
+		return watchFailure(ctx, s.Failure)
 	}
 	dead := make(chan error, 1)
 	go func() {
@@ -30,6 +30,20 @@ func (cfg *serveConfig) watchLiveness(ctx context.Context, s Served) <-chan erro
 			failures++
 			if failures == maxLivenessFailures {
 				dead <- err
+				return
+			}
+		}
+	}()
+	return dead
+}
+
+// watchFailure is watchLiveness for a node. It reports nil, since the broker's Shutdown returns the failure.
+func watchFailure(ctx context.Context, failure func() error) <-chan error {
+	dead := make(chan error, 1)
+	go func() { // It ends with ctx, and nothing waits for it.
+		for pause(ctx, time.Second) {
+			if failure() != nil {
+				dead <- nil
 				return
 			}
 		}

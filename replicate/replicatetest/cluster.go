@@ -75,7 +75,7 @@ type process struct {
 //
 // Each node gets a broker with opts, in which Dir and Engine must not be set. opts.Logger also gets the records of the nodes, and each
 // record has the attribute "at" with the name of its node. If the cluster does not start, New calls tb.Fatalf. A node whose
-// disk fails later does not end the process, but fails the test.
+// disk fails later fails the test.
 func New(tb testing.TB, n int, opts bourse.Options) *Cluster {
 	tb.Helper()
 	if n < 1 || n > replicate.MaxMembers {

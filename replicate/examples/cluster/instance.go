@@ -19,7 +19,7 @@ import (
 )
 
 // open is all that differs between the application as one process and as a cluster. Every instance runs these same lines.
-func open(ctx context.Context, volume, listen string, join []string, fail func(error)) (*bourse.Broker, error) {
+func open(ctx context.Context, volume, listen string, join []string) (*bourse.Broker, error) {
 	single := filepath.Join(volume, "single")
 	if len(join) == 0 {
 		return bourse.NewBroker(ctx, bourse.Options{Dir: single})
@@ -28,7 +28,6 @@ func open(ctx context.Context, volume, listen string, join []string, fail func(e
 		Name: os.Getenv("BOURSE_NAME"), // unique, and the same for the instance that replaces this one
 
 		Dir: filepath.Join(volume, "node"), Listen: listen, Join: join, Expect: 3, Secret: os.Getenv("BOURSE_SECRET"),
-		OnFailure: fail, // without it, a broken disk ends the process at once
 	}
 	if err := replicate.Import(ctx, cfg, single); err != nil && !errors.Is(err, replicate.ErrNothingToImport) {
 		return nil, err
@@ -43,9 +42,7 @@ func open(ctx context.Context, volume, listen string, join []string, fail func(e
 // instance is the application: it publishes jobs and works on them, and reports both on stdout. It ends with stdin, or when its node
 // fails or is removed from the cluster.
 func instance(ctx context.Context, volume, listen string, join []string) error {
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	b, err := open(ctx, volume, listen, join, fail)
+	b, err := open(ctx, volume, listen, join)
 	if err != nil {
 		return err
 	}

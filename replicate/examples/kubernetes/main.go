@@ -36,15 +36,11 @@ func run() error {
 	if err != nil {
 		return err
 	}
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	cfg.OnFailure = fail // a broken disk then stops the application like a signal, and Shutdown returns the cause
-	cfg.Logger = slog.Default()
 	node, err := replicate.Start(cfg)
 	if err != nil {
 		return err
 	}
-	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: node, Logger: cfg.Logger})
+	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: node})
 	if err != nil {
 		return err
 	}
@@ -52,7 +48,7 @@ func run() error {
 	if err == nil {
 		err = work(ctx, b)
 	}
-	if ctx.Err() != nil || errors.Is(err, bourse.ErrClosed) { // after a signal or a failure, or after the node has left its cluster
+	if ctx.Err() != nil || errors.Is(err, bourse.ErrClosed) { // after a signal, or after the node has left its cluster
 		err = nil
 	}
 	return errors.Join(err, b.Shutdown(context.Background()))

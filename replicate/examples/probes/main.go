@@ -9,7 +9,6 @@ import (
 	"errors"
 	"flag"
 	"log"
-	"log/slog"
 	"net/http"
 	"os"
 	"os/signal"
@@ -30,7 +29,7 @@ func main() {
 		members[uint64(i+1)] = member
 	}
 	if err := run(*address, replicate.Config{
-		NodeID: *id, RaftAddress: members[*id], Members: members, Dir: *dir, Logger: slog.Default(), InsecureLoopback: true,
+		NodeID: *id, RaftAddress: members[*id], Members: members, Dir: *dir, InsecureLoopback: true,
 	}); err != nil {
 		log.Fatal(err)
 	}
@@ -41,12 +40,12 @@ func run(address string, cfg replicate.Config) error {
 	defer stop()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	cfg.OnFailure = fail // a broken disk then stops the application like a signal, and Shutdown returns the cause
+	cfg.OnFailure = fail // this program has no Work that would return the failure of its node; Shutdown returns it
 	node, err := replicate.Start(cfg)
 	if err != nil {
 		return err
 	}
-	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: node, Logger: cfg.Logger})
+	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: node})
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/replicate/internal/crash"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/storage"
@@ -50,7 +49,7 @@ type Env struct {
 	Space   DiskBudget
 	Packing PackPolicy
 
-	// Fail is told of an error after which the node cannot go on, and may return. If it is nil, the process ends.
+	// Fail is told of an error after which the node cannot go on.
 	Fail func(error)
 }
 
@@ -93,9 +92,6 @@ func NewInLog(env Env, id raftio.NodeInfo) *InLog {
 		space:   cmp.Or[DiskBudget](env.Space, unlimited{}),
 		packing: cmp.Or[PackPolicy](env.Packing, unlimited{}),
 		fail:    env.Fail,
-	}
-	if l.fail == nil {
-		l.fail = crash.Exit
 	}
 	l.replica.Store(id.ReplicaID)
 	return l

@@ -91,7 +91,7 @@ func (s *Starter) identify(file *datadir.IdentityStore, c *datadir.Contents, cor
 }
 
 // probe waits for the first answers of the other members, and reports whether they let this node's data vote. Asking first avoids a
-// restart: a node that learns only later that it is an old copy has to end its process.
+// restart: a node that learns only later that it is an old copy has to fail.
 func (s *Starter) probe() bool {
 	limit := time.NewTimer(timing.ProbeTimeout)
 	defer limit.Stop()

@@ -101,7 +101,7 @@ type Env struct {
 	// FreeSpace returns the free bytes on the volume of a directory. nil means the operating system's answer.
 	FreeSpace func(dir string) (int64, error)
 
-	// Exit is told of an error after which the node cannot go on. It ends the process, or makes the node fail and returns.
+	// Exit is told of an error after which the node cannot go on. It makes the node fail, and returns.
 	Exit func(error)
 }
 

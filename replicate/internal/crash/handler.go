@@ -9,10 +9,9 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/guard"
-	"github.com/boursemq/bourse/internal/logging"
 )
 
-// brokerTimeout is how long Config.OnFailure waits for the broker to end its calls, which usually takes no time.
+// brokerTimeout is how long a failed node waits for the broker to end its calls, which usually takes no time.
 const brokerTimeout = time.Second
 
 // Handler is told of each error after which a node cannot go on. Its methods may be called concurrently.
@@ -20,23 +19,16 @@ type Handler struct {
 	Logger *slog.Logger
 	Disk   *diskhealth.Meter // holds the failure, for the node and for its broker
 
-	// OnFailure is Config.OnFailure. If it is nil, Exit is called instead, which returns only in tests.
+	// OnFailure is Config.OnFailure, and may be nil.
 	OnFailure func(error)
-	Exit      func(error)
 
 	// Isolate cuts the node off from the others, and ends its proposals. Close then releases what it can.
 	Isolate func()
 	Close   func()
 }
 
-// Fail ends the process, or makes the node fail. In the second case it returns at once, so the caller may hold any lock.
+// Fail makes the node fail. It returns at once, so the caller may hold any lock.
 func (h *Handler) Fail(cause error) {
-	if h.OnFailure == nil {
-		h.Logger.Error("the process ends", "err", cause)
-		logging.Flush(h.Logger)
-		h.Exit(cause)
-		return
-	}
 	failure := fmt.Errorf("%w: the node has failed: %w", bourse.ErrStorage, cause)
 	if brokerStopped, first := h.Disk.Fail(failure); first {
 		h.Logger.Error("this node has failed, and takes no further part in its cluster; restart the process", "err", cause)
@@ -51,9 +43,11 @@ func (h *Handler) stop(failure error, brokerStopped <-chan struct{}) {
 	case <-brokerStopped:
 	case <-time.After(brokerTimeout):
 	}
-	go func() { // It ends with the program's function. Nothing waits for it, since that function may wait for Close.
-		_ = guard.Guard{Log: h.Logger}.Call("Config.OnFailure", "", "", func() { h.OnFailure(failure) }) // a panic is logged
-	}()
+	if h.OnFailure != nil {
+		go func() { // It ends with the program's function. Nothing waits for it, since that function may wait for Close.
+			_ = guard.Guard{Log: h.Logger}.Call("Config.OnFailure", "", "", func() { h.OnFailure(failure) }) // a panic is logged
+		}()
+	}
 	h.Close()
 }
 

@@ -11,7 +11,6 @@ import (
 
 	"github.com/cockroachdb/pebble/vfs"
 
-	"github.com/boursemq/bourse/replicate/internal/crash"
 	"github.com/boursemq/bourse/replicate/internal/legacy"
 	"github.com/boursemq/bourse/replicate/internal/shortage"
 )
@@ -46,7 +45,7 @@ type Faults struct {
 	// Shortages is told when one of the node's small files cannot be created. The caller gets the error too, and tries again later.
 	Shortages *shortage.Watch
 
-	// Lost is told of a failed write or fsync of a Pebble store. If it returns, the goroutine blocks for ever.
+	// Lost is told of a failed write or fsync of a Pebble store. The goroutine then blocks for ever.
 	Lost func(error)
 }
 
@@ -60,9 +59,9 @@ func claimOf(dir string) *claim {
 	return cmp.Or(claimed.open[dir], new(claim))
 }
 
-// faultsOf returns the Faults of the directory that contains a file. Without a node, a lost write ends the process.
+// faultsOf returns the Faults of the directory that contains a file. The node may have been closed since it opened the file.
 func faultsOf(name string) *Faults {
-	return cmp.Or(claimOf(nodeDirOf(name)).faults.Load(), &Faults{Lost: crash.Exit})
+	return cmp.Or(claimOf(nodeDirOf(name)).faults.Load(), &Faults{Lost: func(error) {}})
 }
 
 // Claim notes that a node opens dir. It returns false if a node of this process has it open already.

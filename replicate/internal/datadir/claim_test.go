@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Dragonboat's Pebble store uses the default file system, so that one must end the process after a failed write in a claimed directory.
+// Dragonboat's Pebble store uses the default file system, so that one must make the node fail after a failed write in a claimed directory.
 func TestPebbleWritesOfNodesAreGuarded(t *testing.T) {
 	dir, other := t.TempDir(), t.TempDir()
 	require.True(t, Claim(dir))

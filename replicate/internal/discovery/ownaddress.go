@@ -20,7 +20,7 @@ type OwnAddress struct {
 
 	// Successor returns the address that the node would choose now if its machine has lost Address, and otherwise "".
 	Successor func() string
-	// Fail makes the program restart the node. It is nil if that would end a process which has not asked for it.
+	// Fail makes the program restart the node. It is nil unless the program has Config.OnFailure.
 	Fail func(error)
 }
 

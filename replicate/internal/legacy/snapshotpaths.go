@@ -11,8 +11,6 @@ import (
 
 	"github.com/cockroachdb/pebble"
 	pb "github.com/lni/dragonboat/v4/raftpb"
-
-	"github.com/boursemq/bourse/replicate/internal/crash"
 )
 
 // Dragonboat's Pebble store, which directories of the first releases have, holds the absolute path of each snapshot. After a change of
@@ -42,7 +40,13 @@ func HasStalePaths(deployment, home string) bool {
 
 // CorrectPaths rewrites the paths in the log store below home, in one atomic batch.
 func CorrectPaths(home string) error {
-	db, err := pebble.Open(filepath.Join(home, storeFolder), &pebble.Options{ErrorIfNotExists: true, Logger: quietPebble{}})
+	result := make(chan error)
+	go func() { result <- correctPaths(home, quietPebble{fatal: result}) }() // It is waited for, unless Pebble gives up.
+	return <-result
+}
+
+func correctPaths(home string, log quietPebble) error {
+	db, err := pebble.Open(filepath.Join(home, storeFolder), &pebble.Options{ErrorIfNotExists: true, Logger: log})
 	if err != nil {
 		return err
 	}
@@ -83,9 +87,18 @@ func stalePaths(db *pebble.DB, home string, found func(key, value []byte) error)
 }
 
 // quietPebble keeps Pebble from writing to the program's standard logger.
-type quietPebble struct{}
+type quietPebble struct {
+	fatal chan<- error // nil for a store that is only read, which gives up only for a bug
+}
 
 func (quietPebble) Infof(string, ...any) {}
-func (quietPebble) Fatalf(format string, args ...any) {
-	crash.Exit(fmt.Errorf("replicate: "+format, args...))
+
+// Fatalf must not return, since Pebble would go on as if its write had succeeded.
+func (q quietPebble) Fatalf(format string, args ...any) {
+	err := fmt.Errorf("replicate: "+format, args...)
+	if q.fatal == nil {
+		panic(err)
+	}
+	q.fatal <- err
+	select {}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/vfs"
 )
 
-// A failed write ends the process, whatever the log store would make of the error. Only files of nodes are concerned.
+// A failed write stops the node, whatever the log store would make of the error. Only files of nodes are concerned.
 func TestFailedWriteEnds(t *testing.T) {
 	dir := t.TempDir()
 	other := t.TempDir()

@@ -94,7 +94,7 @@ func (im *importer) fill(source string) error {
 	return importError(cmp.Or(store.Close(), im.writeIdentity(from.Pieces[0].Machine)))
 }
 
-// needRoom fails unless the given bytes fit in addition to Config.MinFreeDisk. Dragonboat would end the process on a full disk.
+// needRoom fails unless the given bytes fit in addition to Config.MinFreeDisk. Dragonboat cannot be closed after a failed write.
 func (im *importer) needRoom(bytes int64) error {
 	keep := max(cmp.Or(im.to.MinFreeDisk, diskspace.DefaultMinFree), storage.DefaultSegmentBytes)
 	if free, err := im.to.FreeSpace(im.to.Dir); err == nil && free-keep < bytes {
@@ -159,30 +159,26 @@ func (im *importer) putPack(store *raftlog.Store, g *importedGroup) error {
 }
 
 // saveGroups runs Dragonboat without a network, to write the first snapshot of each group. That closes store.
-func (im *importer) saveGroups(store *raftlog.Store, groups []*importedGroup) (err error) {
+func (im *importer) saveGroups(store *raftlog.Store, groups []*importedGroup) error {
 	const rtt = 2 * time.Millisecond // a replica takes a tick to start
 	hc := rafthost.HostConfig(im.to.ClusterName, im.to.Dir, im.to.Address, rtt)
 	hc.Expert.TransportFactory = noNetwork{}
-	defer func() {
-		if p := recover(); p != nil {
-			err = datadir.StartError(fmt.Errorf("raft library: %v", p))
+	err := rafthost.RunOffline(im.ctx, hc, store, im.to.Logger, func(ctx context.Context, host *dragonboat.NodeHost) error {
+		for _, g := range groups {
+			if err := im.saveGroup(ctx, host, store, g); err != nil {
+				return err
+			}
+			im.to.Reached("snapshot")
 		}
-	}()
-	host, err := rafthost.NewNodeHost(hc, store, im.to.Logger)
-	if err != nil {
-		return err
+		return nil
+	})
+	if _, ofDisk := errors.AsType[*rafthost.DiskError](err); ofDisk {
+		return importError(err)
 	}
-	defer host.Close()
-	for _, g := range groups {
-		if err := im.saveGroup(host, store, g); err != nil {
-			return err
-		}
-		im.to.Reached("snapshot")
-	}
-	return nil
+	return err
 }
 
-func (im *importer) saveGroup(host *dragonboat.NodeHost, store *raftlog.Store, g *importedGroup) error {
+func (im *importer) saveGroup(ctx context.Context, host *dragonboat.NodeHost, store *raftlog.Store, g *importedGroup) error {
 	id := raftio.GetNodeInfo(g.Group, im.to.NodeID)
 	s := &firstState{state: g.View(g.moved), applied: make(chan struct{}), failed: make(chan error, 1)}
 	s.offer = func() { store.Offer(id, g.blocks) }
@@ -201,16 +197,16 @@ func (im *importer) saveGroup(host *dragonboat.NodeHost, store *raftlog.Store, g
 	}
 	select {
 	case <-s.applied:
-	case <-im.ctx.Done():
-		return im.ctx.Err()
+	case <-ctx.Done():
+		return ctx.Err()
 	}
-	index, err := firstSnapshot(im.ctx, host, g.Group)
+	index, err := firstSnapshot(ctx, host, g.Group)
 	if err != nil {
 		select {
 		case err = <-s.failed:
 		default:
 		}
-		return cmp.Or(im.ctx.Err(), importError(err))
+		return cmp.Or(ctx.Err(), importError(err))
 	}
 	invariant.Check(index >= uint64(firstPack+len(g.blocks)), "a snapshot at %d for %d packs", index, len(g.blocks))
 	// No follower may ever get these entries in place of the snapshot.

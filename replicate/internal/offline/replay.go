@@ -32,6 +32,7 @@ type groupCopy struct {
 	id      raftio.NodeInfo
 	state   replayed
 	replica *fsm.Replica
+	failure error // why a body could not be kept
 
 	term, index uint64 // of the last entry that was replayed
 	commit      uint64 // up to here every replica has the same entries
@@ -129,7 +130,8 @@ func (d *stoppedDir) newCopy(id raftio.NodeInfo, m *machine.Machine) *groupCopy 
 	c := &groupCopy{dir: d, id: id, state: replayed{m: m}, voters: map[uint64]string{}}
 	c.replica = fsm.New(id.ShardID, &c.state, nil, fsm.Env{})
 	if d.store != nil {
-		c.replica.SetBodies(bodystore.NewInLog(bodystore.Env{Log: d.store, Cache: &d.cache}, id))
+		env := bodystore.Env{Log: d.store, Cache: &d.cache, Fail: func(err error) { c.failure = err }}
+		c.replica.SetBodies(bodystore.NewInLog(env, id))
 	}
 	return c
 }
@@ -192,7 +194,7 @@ func (c *groupCopy) apply(e pb.Entry) (err error) {
 		}
 		_, err = c.replica.Update([]sm.Entry{{Index: e.Index, Cmd: e.Cmd}})
 	}
-	return err
+	return cmp.Or(err, datadir.StoreError(c.failure))
 }
 
 // changeMembers follows the voters. Like Dragonboat it ignores a change that was made for other members than the present ones.

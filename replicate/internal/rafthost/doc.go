@@ -4,5 +4,5 @@
 // A Host exists from the start of the node, while Dragonboat starts only once the node's data may vote. Until then requests fail with
 // dragonboat.ErrShardNotReady. Dragonboat calls a Raft group a shard.
 //
-// The package has no goroutines and no locks of its own.
+// The package has no locks of its own, and only RunOffline starts a goroutine.
 package rafthost

@@ -15,7 +15,6 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 	"github.com/lni/vfs"
 
-	"github.com/boursemq/bourse/replicate/internal/crash"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/replicate/internal/shortage"
@@ -27,7 +26,13 @@ import (
 // Faults says where the errors of a node's storage go.
 type Faults struct {
 	Shortages *shortage.Watch
-	Failure   *crash.Handler // if it is nil, Dragonboat gets the errors
+	Failure   Failure // if it is nil, Dragonboat gets the errors
+}
+
+// Failure is told of the errors that are no shortage. Fail returns at once, and Abandon ends its goroutine; see crash.Handler.
+type Failure interface {
+	Fail(error)
+	Abandon(error)
 }
 
 // SetFaults must be called before Start.

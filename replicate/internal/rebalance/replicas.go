@@ -51,7 +51,7 @@ type ReconcilerEnv struct {
 	MayRescue func(g *layout.Group) bool
 	Rescue    func(ctx context.Context, g *layout.Group)
 
-	// Exit is told of an error after which the node cannot go on. It ends the process, or makes the node fail and returns.
+	// Exit is told of an error after which the node cannot go on. It makes the node fail, and returns.
 	Exit func(error)
 
 	// Moving is called before each step of a move. It is for tests, and may be nil.

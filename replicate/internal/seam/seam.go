@@ -38,9 +38,6 @@ type Seams struct {
 	// Suspended returns the total time for which the machine was suspended.
 	Suspended func() time.Duration
 
-	// Exit is called where the node would end its process, which it does only without Config.OnFailure.
-	Exit func(error)
-
 	Raft
 	Behaviour
 	Hooks
@@ -144,7 +141,7 @@ var (
 	FirstDialed func(config any, member uint64) (address string, err error)
 	// Inspect returns the state of a *replicate.Node.
 	Inspect func(node any) State
-	// Fail tells a *replicate.Node of an error after which it cannot go on. With Config.OnFailure it leaves no goroutine behind, so it
-	// suits a synctest bubble. So does a failed write of Log.Storage.FS, unless it strikes a snapshot or the start of a replica.
+	// Fail tells a *replicate.Node of an error after which it cannot go on. It leaves no goroutine behind, so it suits a synctest bubble.
+	// So does a failed write of Log.Storage.FS, unless it strikes a snapshot or the start of a replica.
 	Fail func(node any, cause error)
 )

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/compaction"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
@@ -51,10 +52,10 @@ func testCorruptionWhileRunning(t *testing.T) {
 	c.cfgs[0].CacheBytes = -1
 	c.cfgs[1].CacheBytes = -1
 	c.cfgs[1].KeepDamaged = true
+	c.cfgs[0].OnFailure = func(error) {}
 	l.ok(c.start())
 	for i, want := range []error{replicate.ErrDamaged, nil} {
-		n, ended := c.nodes[i], error(nil)
-		control(n, func(c *controls) { c.exit = func(err error) { ended = err } })
+		n := c.nodes[i]
 		var blocks []raftlog.Block
 		for range 4 {
 			put, err := partsOf(n).host.LogStore().Put(1, bytes.Repeat([]byte("x"), 300<<10))
@@ -67,7 +68,7 @@ func testCorruptionWhileRunning(t *testing.T) {
 		l.ok(errors.Join(err, f.Close()))
 		_, err = partsOf(n).host.LogStore().Read(blocks[0], nil)
 		l.is(datadir.StoreError(err), replicate.ErrDamaged)
-		l.is(ended, want)
+		l.is(diskhealth.OfNode(n).Failure(), want)
 		l.equal("true", datadir.Exists(partsOf(n).cfg.Dir, datadir.DamagedFile) == (want != nil))
 	}
 }

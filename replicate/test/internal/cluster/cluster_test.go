@@ -131,7 +131,10 @@ func (c *cluster) boot(cfg replicate.Config, log raftlog.Options) (*replicate.No
 	if cfg.Logger == nil && os.Getenv("BOURSE_TEST_LOG") != "" {
 		cfg.Logger = slog.Default().With("at", cmp.Or(cfg.Listen, cfg.RaftAddress))
 	}
-	controls := installControls(c.tb, seamsIn(&cfg))
+	if cfg.OnFailure == nil {
+		cfg.OnFailure = func(err error) { c.tb.Errorf("a node has failed: %v", err) }
+	}
+	controls := installControls(seamsIn(&cfg))
 	seamsIn(&cfg).Log = log
 	seamsIn(&cfg).HostConfig = func(hc *config.NodeHostConfig) { c.host(cfg.NodeID, hc) }
 	if c.prepare != nil {

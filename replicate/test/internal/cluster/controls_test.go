@@ -3,7 +3,6 @@ package cluster
 import (
 	"sync"
 	"sync/atomic"
-	"testing"
 	"time"
 
 	"github.com/lni/dragonboat/v4"
@@ -18,7 +17,6 @@ import (
 // controls let a test change a node while it runs. The fixture puts them behind the seams of each node that it starts.
 type controls struct {
 	mu            sync.Mutex
-	exit          func(error)
 	propose       func(next seam.ProposeFunc) seam.ProposeFunc
 	replicaConfig func(*config.Config)
 	features      []engine.Feature
@@ -54,15 +52,13 @@ func readControl[T any](c *controls, field *T) T {
 	return *field
 }
 
-// installControls returns controls that change nothing yet, and puts them behind seams. The node's process must not end.
-func installControls(tb testing.TB, seams *seam.Seams) *controls {
+// installControls returns controls that change nothing yet, and puts them behind seams.
+func installControls(seams *seam.Seams) *controls {
 	c := &controls{
-		exit:          func(err error) { tb.Errorf("the process would end: %v", err) },
 		propose:       func(next seam.ProposeFunc) seam.ProposeFunc { return next },
 		replicaConfig: func(*config.Config) {},
 		features:      engine.Features(),
 	}
-	seams.Exit = func(err error) { readControl(c, &c.exit)(err) }
 	seams.ReplicaConfig = func(settings *config.Config) { readControl(c, &c.replicaConfig)(settings) }
 	seams.Features = func() []engine.Feature { return readControl(c, &c.features) }
 	seams.Suspended = func() time.Duration { return time.Duration(c.slept.Load()) }

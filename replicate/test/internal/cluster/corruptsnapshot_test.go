@@ -2,7 +2,7 @@ package cluster
 
 // Goal: a corrupt snapshot costs only the node whose disk has it, the problem list names that node, and the node that needs the snapshot
 // catches up. Method: each part of a leader's snapshot is crossed with each way in which it can be sent, and one oracle judges them all.
-// No node has Config.OnFailure unless it is meant to fail, so the fixture reports each end of a process.
+// No node has Config.OnFailure unless it is meant to fail, so the fixture reports each other failure.
 
 import (
 	"bytes"

@@ -39,7 +39,7 @@ func testDirectoryChangesUnderRunningNode(t *testing.T) {
 	c, exits := newCluster(t), make(chan error, 1)
 	l, dir := newBacklog(t, c), c.cfgs[2].Dir
 	log := filepath.Join(dir, datadir.LogFolder)
-	c.prepare = func(cfg *replicate.Config) { seamsIn(cfg).Exit = func(err error) { exits <- err } }
+	c.prepare = func(cfg *replicate.Config) { cfg.OnFailure = func(err error) { exits <- err } }
 	l.add(0, 5)
 	l.stop(2)
 	oldIdentity, err := os.ReadFile(filepath.Join(dir, datadir.IdentityFile))
@@ -53,9 +53,9 @@ func testDirectoryChangesUnderRunningNode(t *testing.T) {
 		l.verifyAt(2)
 		l.awaitFeatures(2)
 		l.ok(partsOf(c.nodes[2]).identity.WithFile(func(*datadir.IdentityStore) error { return change() }))
-		until(t, "the process ends", func() bool { return len(exits) > 0 })
+		until(t, "the node fails", func() bool { return len(exits) > 0 })
 		l.equal("true", strings.Contains((<-exits).Error(), "was deleted, moved or replaced"))
-		l.kill(2)
+		l.closeFailed(2)
 		l.startOnly(2)
 	}
 	l.verifyAt(2)

@@ -28,8 +28,8 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 )
 
-// Goal: a node never takes its host's process with it for a shortage, nor for a failure if it has Config.OnFailure. Method: three
-// processes, of which the first suffers from real faults.
+// Goal: a node never takes its host's process with it for a shortage, nor for a failure. Method: three processes,
+// of which the first suffers from real faults.
 
 const hostTest = "TestHostOutlivesItsNode"
 
@@ -43,13 +43,13 @@ type host struct {
 	pending  chan error // the results of "begin"
 }
 
-// hostChild serves orders like volumeChild; see obey. It has OnFailure unless its zone is "exits".
+// hostChild serves orders like volumeChild; see obey. It has OnFailure unless its zone is "plain".
 func hostChild(text string) {
 	h := &host{failures: make(chan error, 2), pending: make(chan error, 2)}
 	benchMust(json.Unmarshal([]byte(text), &h.cfg))
 	h.cfg.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	seamsIn(&h.cfg).Log = smallLog
-	if h.cfg.Zone != "exits" {
+	if h.cfg.Zone != "plain" {
 		h.cfg.OnFailure = func(err error) { h.failures <- err }
 	}
 	h.cfg.Zone = ""
@@ -110,6 +110,9 @@ func (h *host) obey(ctx context.Context, order string, n int) (int, error) {
 		return 0, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: uint64(n), Max: uint64(n)})
 	case "failures":
 		return len(h.failures), nil
+	case "work": // as a program without OnFailure does
+		h.failures <- h.broker.Work(ctx, "q", func(context.Context, *bourse.Delivery) error { return nil }, bourse.WorkOptions{})
+		return 0, nil
 	case "failed":
 		return 0, h.checkFailed(ctx)
 	}
@@ -337,11 +340,10 @@ func TestHostOutlivesItsNode(t *testing.T) {
 	})
 	t.Run("FailedSnapshotBesideOtherNodes", testFailedSnapshot)
 	t.Run("WithoutOnFailure", func(t *testing.T) {
-		n, _ := startHosts(t, func(n *volumeNode) { n.cfg.Zone = "exits" })
+		n, other := startHosts(t, func(n *volumeNode) { n.cfg.Zone = "plain" })
 		until(t, "the directory is gone", func() bool { return os.RemoveAll(n.cfg.Dir) == nil })
-		require.ErrorContains(t, errorOf(n.try("failed")), "has ended")
-		require.EqualError(t, n.cmd.Wait(), "exit status 2")
-		n.cmd = nil
+		n.ask("work")
+		n.fails("the node has failed", other)
 	})
 }
 

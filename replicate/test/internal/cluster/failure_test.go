@@ -17,8 +17,9 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: a node with Config.OnFailure fails without its process. Method: one of three nodes in a bubble fails while calls wait on it. The
-// bubble shows that no goroutine is left. failure_linux_test.go has the real causes.
+// Goal: a node fails without its process, with or without Config.OnFailure.
+// Method: one of three nodes in a bubble fails while calls wait on it. The bubble
+// shows that no goroutine is left. failure_linux_test.go has the real causes.
 
 // failingNode is an instance whose writes can be made to fail.
 type failingNode struct {
@@ -28,8 +29,8 @@ type failingNode struct {
 	then     func() // what OnFailure does; set before the failure
 }
 
-// startFailingNode forms a cluster with the queues "q" and "idle", and restarts one instance with OnFailure.
-func startFailingNode(t *testing.T, replicas int) (c *cluster, f *failingNode, others []*instance) {
+// startFailingNode forms a cluster with the queues "q" and "idle", and restarts one instance. prepare may change its Config.
+func startFailingNode(t *testing.T, replicas int, prepare ...func(*replicate.Config)) (c *cluster, f *failingNode, others []*instance) {
 	c = newJoinCluster(t, 3, 3)
 	c.base.Replicas = replicas
 	all := c.form()
@@ -47,6 +48,9 @@ func startFailingNode(t *testing.T, replicas int) (c *cluster, f *failingNode, o
 			}
 			return nil
 		}}
+		for _, change := range prepare {
+			change(cfg)
+		}
 	}
 	f.instance = c.run(all[2].cfg)
 	c.prepare = nil
@@ -92,15 +96,35 @@ func callsOf(c *cluster, b *bourse.Broker) map[string]func() error {
 	}
 }
 
+// closeFailed closes the broker of a node that has failed.
+func (l *backlog) closeFailed(i int) {
+	l.Helper()
+	l.is(l.b.at(i).Close(), bourse.ErrStorage)
+	l.b.mu.Lock()
+	defer l.b.mu.Unlock()
+	l.b.all[i] = nil
+	l.b.nodes[i] = nil
+}
+
 func errorOf[T any](_ T, err error) error { return err }
 
 func TestFailureEndsEveryCall(t *testing.T) {
 	for name, tc := range map[string]struct {
 		replicas int
 		outage   time.Duration
-	}{"on every node": {replicate.EveryNode, time.Second}, "placed": {3, time.Second}, "after the lease has lapsed": {3, 6 * time.Second}} {
+		calls    int // of OnFailure; 0 means that there is none
+	}{
+		"on every node":              {replicate.EveryNode, time.Second, 1},
+		"placed":                     {3, time.Second, 1},
+		"after the lease has lapsed": {3, 6 * time.Second, 1},
+		"without OnFailure":          {3, time.Second, 0},
+	} {
 		simulateCase(t, name, func(t *testing.T) {
-			c, f, others := startFailingNode(t, tc.replicas)
+			c, f, others := startFailingNode(t, tc.replicas, func(cfg *replicate.Config) {
+				if tc.calls == 0 {
+					cfg.OnFailure = nil
+				}
+			})
 			calls, cause := callsOf(c, f.broker), errors.New("a test")
 			together(2, func(i int) { others[i].stop() })
 			passes(2 * time.Second) // until no read is answered from a leader's lease
@@ -125,8 +149,10 @@ func TestFailureEndsEveryCall(t *testing.T) {
 			require.False(t, f.broker.Health().Live)
 			require.ErrorIs(t, f.broker.Shutdown(context.Background()), cause)
 			require.ErrorIs(t, f.node.Close(), cause)
-			require.Len(t, f.failures, 1)
-			require.ErrorIs(t, <-f.failures, cause)
+			require.Len(t, f.failures, tc.calls)
+			for range tc.calls {
+				require.ErrorIs(t, <-f.failures, cause)
+			}
 		})
 	}
 }

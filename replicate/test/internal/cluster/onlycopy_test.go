@@ -71,7 +71,7 @@ func TestOneOfThreeCopiesIsGivenUpForACorruptBody(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c, host := hostOfTwoMessages(t, 3)
 		stopAndCorruptBody(t, host)
-		c.prepare = func(cfg *replicate.Config) { seamsIn(cfg).Exit = func(error) {} }
+		c.prepare = func(cfg *replicate.Config) { cfg.OnFailure = func(error) {} }
 		c.run(host.cfg)
 		until(t, "the data is given up", func() bool {
 			return datadir.Exists(host.cfg.Dir, datadir.DamagedFile) || datadir.Exists(host.cfg.Dir, datadir.RejoinFolder)

@@ -27,7 +27,7 @@ type pods struct {
 	lastIP byte
 	listed []netip.Addr
 	hidden bool     // DNS lists no further pod
-	exits  sync.Map // by directory: why the process would have ended
+	exits  sync.Map // by directory: why the node has failed
 }
 
 type lockedBuffer struct {
@@ -57,13 +57,13 @@ func newPods(t *testing.T) *pods {
 	p.base.Logger = slog.New(slog.NewTextHandler(&p.log, nil))
 	p.prepare = func(cfg *replicate.Config) {
 		dir := cfg.Dir
-		seamsIn(cfg).Exit = func(err error) { p.exits.Store(dir, err) }
+		cfg.OnFailure = func(err error) { p.exits.Store(dir, err) }
 	}
 	t.Cleanup(func() {
 		if line := bareID.FindString(p.log.text()); line != "" {
 			t.Errorf("a log record shows the id of a node: %s", line)
 		}
-		p.exits.Range(func(_, why any) bool { t.Errorf("a process would have ended: %v", why); return true })
+		p.exits.Range(func(_, why any) bool { t.Errorf("a node has failed: %v", why); return true })
 		if t.Failed() {
 			t.Log(p.log.text())
 		}
@@ -155,13 +155,13 @@ func (p *pods) rest(all ...*instance) {
 	}
 }
 
-// restartAfterExit waits until the process of a pod would end, and starts the pod again.
+// restartAfterExit waits until the node of a pod has failed, and starts the pod again.
 func (p *pods) restartAfterExit(in *instance, because string) *instance {
 	p.t.Helper()
-	until(p.t, "the process ends", func() bool { _, ended := p.exits.Load(in.cfg.Dir); return ended })
+	until(p.t, "the node fails", func() bool { _, ended := p.exits.Load(in.cfg.Dir); return ended })
 	in.stop()
 	if why, _ := p.exits.LoadAndDelete(in.cfg.Dir); !strings.Contains(fmt.Sprint(why), because) {
-		p.t.Fatalf("the process ends with %v, want %q", why, because)
+		p.t.Fatalf("the node fails with %v, want %q", why, because)
 	}
 	return p.run(in.cfg)
 }

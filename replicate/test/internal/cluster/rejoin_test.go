@@ -117,13 +117,13 @@ func testCopyThatIsFoundLate(t *testing.T) {
 	l.kill(0, 2)
 	var exits atomic.Int32
 	c.cfgs[2].Dir = old
-	c.prepare = func(cfg *replicate.Config) { seamsIn(cfg).Exit = func(error) { exits.Add(1) } }
+	c.prepare = func(cfg *replicate.Config) { cfg.OnFailure = func(error) { exits.Add(1) } }
 	l.startOnly(2, 0)
 	awaitProblem(t, c.nodes[2], problems.StaleData, "old copy")
 	l.equal("0", exits.Load())
 	l.startOnly(1)
-	until(t, "the process ends", func() bool { return exits.Load() > 0 })
-	l.kill(2)
+	until(t, "the node fails", func() bool { return exits.Load() > 0 })
+	l.closeFailed(2)
 	l.startOnly(2)
 	l.allWhole()
 	l.equal("1", exits.Load())
@@ -137,7 +137,7 @@ func testCommitBeyondTheLog(t *testing.T) {
 	l := newBacklog(t, c)
 	l.add(2, 1)
 	var exits atomic.Int32
-	c.prepare = func(cfg *replicate.Config) { seamsIn(cfg).Exit = func(error) { exits.Add(1) } }
+	c.prepare = func(cfg *replicate.Config) { cfg.OnFailure = func(error) { exits.Add(1) } }
 	l.stop(2)
 	l.startOnly(2)
 	l.verifyAt(2)
@@ -148,8 +148,8 @@ func testCommitBeyondTheLog(t *testing.T) {
 	_, last := storedRange(n, 1)
 	l.equal("1 1 true", beat(3, last), beat(3+1<<32, 1<<40), partsOf(n).identity.Votes())
 	l.equal("0 false", beat(3, 1<<40), partsOf(n).identity.Votes())
-	until(t, "the process ends", func() bool { return exits.Load() > 0 })
-	l.kill(2)
+	until(t, "the node fails", func() bool { return exits.Load() > 0 })
+	l.closeFailed(2)
 	l.startOnly(2)
 	l.verifyAt(2)
 	l.equal("1", recordOf(c.nodes[2]).Generation)

@@ -63,7 +63,7 @@ func (r restoredVolumes) run(t *testing.T) {
 	c, all := r.form(t)
 	copies, confirmed := r.takeCopies(c, all)
 	together(len(all), func(i int) { all[i].stop() })
-	c.prepare = func(cfg *replicate.Config) { seamsIn(cfg).Exit = func(error) {} } // a copy that could rejoin stays as it is
+	c.prepare = func(cfg *replicate.Config) { cfg.OnFailure = func(error) {} } // a copy that could rejoin stays as it is
 
 	older := []*instance{c.run(copies[0]), c.run(copies[1])}
 	passes(5 * time.Second)

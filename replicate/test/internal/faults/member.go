@@ -186,7 +186,7 @@ func (r *run) judgeExit(m *member, exit app.Exit) (restart bool) {
 	case exit.Reason == app.Replaced && r.current.outlasted:
 	case exit.Reason == app.BadData && m.mayEnd:
 		m.mayEnd = false
-		if m.process.args.OnFailure {
+		if !m.process.args.NoOnFailure {
 			r.outcome.Figures["calls of OnFailure"]++
 		}
 	case exit.Reason == app.Refused && m.mayEnd && strings.Contains(exit.Text, "MEMBERS is corrupt. Empty the directory"):

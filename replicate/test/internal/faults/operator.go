@@ -161,12 +161,12 @@ func (r *run) restore(m *member, old world.Volume) {
 	r.startOnBadData(m)
 }
 
-// startOnBadData starts a node that may end its process once, or fail and leave that to its program.
+// startOnBadData starts a node that may fail once, so that its program ends.
 func (r *run) startOnBadData(m *member) {
 	m.mayEnd = true
-	m.args.OnFailure = r.has(loops) && !r.oneIn(3)
+	m.args.NoOnFailure = !r.has(loops) || r.oneIn(3)
 	r.start(m)
-	m.args.OnFailure = false
+	m.args.NoOnFailure = false
 }
 
 // rollBackAll restores all nodes from copies, which no cluster can bear. It shows that the run notices a loss.

@@ -65,8 +65,8 @@ func plantedInOutages() []search {
 			right: "return err != nil &&", wrong: "return false &&", finding: `has ended by itself: .*|I48: .*`,
 		}.foundBy(loopsIn("fixed", 0, "no inodes"), repeats{1, 2}),
 		plantedBug{
-			name: "a node ignores OnFailure", file: "replicate/internal/crash/handler.go",
-			right: "if h.OnFailure == nil {", wrong: "if true {", finding: `I49 .*`,
+			name: "the failure of a node is no ErrStorage", file: "replicate/internal/crash/handler.go",
+			right: "%w: the node has failed", wrong: "%v: the node has failed", finding: `.*the node has failed.*`,
 		}.foundBy(corruptions, repeats{1, 4}),
 	}
 }

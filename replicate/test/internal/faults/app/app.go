@@ -51,7 +51,7 @@ type Args struct {
 	Late        time.Duration // how long after its start a node opens its broker
 	ClockError  time.Duration // of its wall clock
 	NoReadAhead bool          // a node reads each record from its disk
-	OnFailure   bool          // a node has that option, and the process shuts down when it is called
+	NoOnFailure bool          // a node lacks that option, and the process learns of a failure from its broker
 	Stranger    bool          // a misconfigured node, which only tries a publish that must not be confirmed
 }
 
@@ -112,7 +112,7 @@ type app struct {
 	node   atomic.Pointer[replicate.Node]
 	broker *bourse.Broker // set before opened is closed, like the servers
 	opened chan struct{}
-	failed chan error // gets the error of Config.OnFailure; capacity 1
+	failed chan error // gets the failure of the node; capacity 1
 	server *remote.Server
 	amqp   *amqp.Server
 
@@ -143,11 +143,14 @@ func Run(ctx context.Context, args Args, env Env, orders <-chan Order) Exit {
 	if err := a.open(ctx); errors.Is(err, replicate.ErrRemoved) {
 		return Exit{Reason: Removed}
 	} else if a.hasFailed(err) {
-		return a.awaitFailure(ctx)
+		return a.awaitFailure(ctx, err)
 	} else if err != nil {
 		return Exit{Reason: Refused, Text: err.Error()}
 	}
 	a.startWorkloads(ctx)
+	if a.NoOnFailure {
+		a.running.Go(func() { a.watchLiveness(ctx) })
+	}
 	close(a.opened)
 
 	var removed <-chan struct{}

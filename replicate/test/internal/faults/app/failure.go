@@ -9,15 +9,22 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// With Args.OnFailure the process outlives its node, and ends in good order as the README shows.
+// The process outlives its node, and ends in good order as the README shows.
 
-// endProcess stands in for the panic with which a node ends its process.
-func (a *app) endProcess(err error) {
-	exit := Exit{Reason: BadData, Text: err.Error()}
-	if a.OnFailure {
-		exit = Exit{Reason: Crashed, Text: "I49 in spite of OnFailure: " + exit.Text}
+// watchLiveness takes the place of Config.OnFailure. A disk that hangs fails the probe too, so a call has to name the cause.
+func (a *app) watchLiveness(ctx context.Context) {
+	for ; ctx.Err() == nil; sleep(ctx, 100*time.Millisecond) {
+		if a.broker.Health().Live {
+			continue
+		}
+		brief, cancel := context.WithTimeout(ctx, time.Second)
+		_, err := a.broker.CurrentStats(brief, DeadLetters)
+		cancel()
+		if a.hasFailed(err) {
+			a.onFailure(err)
+			return
+		}
 	}
-	a.env.Exit(exit)
 }
 
 func (a *app) onFailure(err error) {
@@ -28,13 +35,16 @@ func (a *app) onFailure(err error) {
 	}
 }
 
-// hasFailed reports whether an error is that of a node which has failed, and may do so.
+// hasFailed reports whether an error is that of a node which has failed. The run judges whether it had the right to.
 func (a *app) hasFailed(err error) bool {
-	return a.OnFailure && errors.Is(err, bourse.ErrStorage) && strings.Contains(err.Error(), "the node has failed")
+	return errors.Is(err, bourse.ErrStorage) && strings.Contains(err.Error(), "the node has failed")
 }
 
 // awaitFailure is for a node that has failed before its broker was open.
-func (a *app) awaitFailure(ctx context.Context) Exit {
+func (a *app) awaitFailure(ctx context.Context, failure error) Exit {
+	if a.NoOnFailure {
+		return a.exitForFailure(failure)
+	}
 	select {
 	case err := <-a.failed:
 		return a.exitForFailure(err)
@@ -49,7 +59,7 @@ func (a *app) endAfterFailure(ctx context.Context, failure error) Exit {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if _, err := a.broker.Enqueue(ctx, DeadLetters, bourse.Message{}); !a.hasFailed(err) || a.broker.Health().Live {
-		a.wrongf("I49 after OnFailure a publish returns %v, and the health is %+v", err, a.broker.Health())
+		a.wrongf("I49 after a failure a publish returns %v, and the health is %+v", err, a.broker.Health())
 	}
 	_ = a.shutDown(Shutdown) // it returns the failure
 	return a.exitForFailure(failure)

@@ -198,7 +198,6 @@ func (a *app) startNode(ctx context.Context) (bourse.Engine, error) {
 	cfg.Logger = a.log
 	seams := seam.Seams{
 		Listen: a.env.Listen, Dial: a.env.Dial, Lookup: a.env.Lookup, DiskSpace: a.env.DiskSpace, KeptLogBytes: a.Plan.KeptLogBytes,
-		Exit: a.endProcess,
 	}
 	seams.BusyCommands = a.Plan.BusyCommands
 	if !a.Plan.Measures {
@@ -213,7 +212,7 @@ func (a *app) startNode(ctx context.Context) (bourse.Engine, error) {
 	if a.NoReadAhead {
 		seams.Log.Storage.AheadBytes = -1
 	}
-	if a.OnFailure {
+	if !a.NoOnFailure {
 		cfg.OnFailure = a.onFailure
 	}
 	*seam.Of(&cfg) = seams
