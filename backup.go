@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"log/slog"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -296,13 +297,15 @@ func repairOn(ctx context.Context, files storage.FS, shadow func() storage.FS, d
 
 // readAll is the repair.Verify that opens a broker on dir and counts its readable and unreadable messages.
 func readAll(ctx context.Context, files storage.FS, dir string) (good, bad int, err error) {
-	e, err := NewLocalEngine(dir, LocalOptions{FS: files, MinFreeDisk: -1})
+	silent := slog.New(slog.DiscardHandler) // what happens to this copy does not happen to the directory
+	e, err := NewLocalEngine(dir, LocalOptions{FS: files, MinFreeDisk: -1, Logger: silent})
 	if err != nil {
 		return 0, 0, err
 	}
 	// Browse misses messages that change state. So the clock stands still, and all that is overdue happens first.
 	stopped := NewTestClock(clock.New(nil, nil).Shown())
-	b, err := NewBroker(ctx, Options{Engine: e, Clock: stopped, ScheduleWait: MaxDelay}) // No schedule may run before the program starts.
+	// No schedule may run before the program starts.
+	b, err := NewBroker(ctx, Options{Engine: e, Clock: stopped, ScheduleWait: MaxDelay, Logger: silent})
 	if err != nil {
 		return 0, 0, err
 	}

@@ -6,7 +6,7 @@
 // [NewBroker] opens a broker, and [Broker.Declare] creates its queues. [Broker.Publish] stores a message, [Broker.Subscribe] receives it,
 // and [Delivery.Ack] removes it:
 //
-//	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: "data", Logger: slog.Default()})
+//	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: "data"})
 //	defer b.Shutdown(context.Background())
 //
 //	err = b.Declare(ctx, bourse.Queue{Name: "orders", Retry: bourse.DefaultBackoff})

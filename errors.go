@@ -98,7 +98,7 @@ var (
 // Faults: something outside the broker failed.
 var (
 	// ErrStorage means that reading or writing the log failed. After a failed write or fsync the broker refuses all further operations.
-	// Close and reopen it to continue from what is on disk. It is also the error of a node that has failed; see replicate.Config.OnFailure.
+	// Close and reopen it to continue from what is on disk. It is also the error of a node that has failed; restart its process then.
 	// With Options.Offsite it also means that the bucket is unreachable or corrupt, or that another broker has taken it over.
 	//
 	// One unreadable message does not require that. If its record is corrupt (the error wraps a *storage.CorruptError), the broker rejects

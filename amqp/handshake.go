@@ -13,6 +13,7 @@ import (
 
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/credential"
+	"github.com/boursemq/bourse/internal/server/accept"
 )
 
 var capabilities = strings.Fields(`publisher_confirms exchange_exchange_bindings basic.nack consumer_cancel_notify connection.blocked
@@ -106,7 +107,7 @@ func (c *connection) handshake() error {
 func (c *connection) greet(login *Credentials) error {
 	if secured, ok := c.socket.(*tls.Conn); ok {
 		if err := secured.HandshakeContext(c.ctx); err != nil {
-			if !errors.Is(err, io.EOF) && c.ctx.Err() == nil { // a health probe connects and sends nothing
+			if !accept.HungUp(err) && c.ctx.Err() == nil {
 				c.logRefusal("a TLS handshake for AMQP failed", "err", err)
 			}
 			return errDisconnect

@@ -34,8 +34,9 @@ type Options struct {
 	Discard bool
 	// Product and Version are what the server tells clients about itself. The defaults are "bourse" and its version.
 	Product, Version string
-	// Logger receives refused logins, protocol errors, and arguments that have no effect. Nil disables logging. Its handler is called on
-	// the goroutines of connections. Warnings about clients that have not logged in are limited to a burst of ten, and then one a second.
+	// Logger receives refused logins, protocol errors, and arguments that have no effect. The default is slog.Default(). Its handler is
+	// called on the goroutines of connections. Warnings about clients that have not logged in are limited to a burst of ten, and then one
+	// a second.
 	Logger *slog.Logger
 
 	// Heartbeat is the interval that the server proposes, in whole seconds: 60 s by default, or NoHeartbeat. The client decides.
@@ -116,7 +117,7 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	o.Version = cmp.Or(o.Version, moduleVersion())
 	o.Product = cmp.Or(o.Product, "bourse")
-	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	o.Logger = cmp.Or(o.Logger, slog.Default())
 	o.Heartbeat = cmp.Or(o.Heartbeat, defaultHeartbeat)
 	o.MaxBodyBytes = cmp.Or(o.MaxBodyBytes, bourse.DefaultBodyBytes)
 	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)

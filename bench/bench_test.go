@@ -6,6 +6,7 @@ package bench
 
 import (
 	"fmt"
+	"log/slog"
 	"os"
 	"sync"
 	"testing"
@@ -36,6 +37,7 @@ var opened = sync.OnceValues(func() (*Bench, error) {
 var cleanUp []func() error
 
 func TestMain(m *testing.M) {
+	slog.SetLogLoggerLevel(slog.LevelError + 1) // a log record would split the line of a result
 	runAsChild()
 	code := m.Run()
 	for i := len(cleanUp) - 1; i >= 0; i-- {

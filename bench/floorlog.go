@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"sync/atomic"
@@ -31,7 +32,8 @@ func OpenFloorLog(dir string, size int64, payload int) (*FloorLog, error) {
 func brokerSizes(dir string, payload int) (sizes recordSizes, err error) {
 	b := &Bench{cfg: Config{Payload: payload}.withDefaults(), ctx: context.Background()}
 	b.message = bourse.Message{RoutingKey: wideName(0), Body: make([]byte, payload)}
-	b.broker, err = bourse.NewBroker(b.ctx, bourse.Options{Dir: dir, Compression: bourse.CompressOff})
+	opts := bourse.Options{Dir: dir, Compression: bourse.CompressOff, Logger: slog.New(slog.DiscardHandler)}
+	b.broker, err = bourse.NewBroker(b.ctx, opts)
 	if err != nil {
 		return sizes, err
 	}

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"strconv"
 	"sync"
@@ -118,7 +119,7 @@ func Open(cfg Config) (*Bench, error) {
 	prepared := b.cfg.logBytes(recordSizes{b.cfg.Payload + 128, 64})
 	var err error
 	b.broker, err = bourse.NewBroker(b.ctx, bourse.Options{
-		Dir: filepath.Join(b.cfg.Dir, "broker"), Preallocate: prepared,
+		Dir: filepath.Join(b.cfg.Dir, "broker"), Preallocate: prepared, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return nil, err

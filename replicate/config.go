@@ -205,8 +205,8 @@ type Config struct {
 	// context.WithCancelCause fits.
 	OnFailure func(error) `json:"-"`
 
-	// Logger receives the log records of the node. Nil means slog.Default. Dragonboat has one logger for the whole process, so its records
-	// go to the Logger of the node that was started last. The handler is called like that of bourse.Options.Logger.
+	// Logger receives the log records of the node. The default is slog.Default(). Dragonboat has one logger for the whole process, so its
+	// records go to the Logger of the node that was started last. The handler is called like that of bourse.Options.Logger.
 	Logger *slog.Logger
 
 	seams seam.Seams // zero, except in tests

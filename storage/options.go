@@ -30,8 +30,8 @@ type Options struct {
 	// MinFree is the watermark: the number of bytes that must stay free on the disk. Below it, records that add data are rejected with a
 	// *LowDiskError. Default: no minimum. It has no effect if FS cannot report free space.
 	MinFree int64
-	// Logger receives operational events. Default: no logging. The log does not wait for the handler, except that Open, Replay and Close
-	// flush pending log records before they return. They give up on a handler that hangs.
+	// Logger receives operational events. Default: slog.Default(). The log does not wait for the handler, except that Open, Replay and
+	// Close flush pending log records before they return. They give up on a handler that hangs.
 	Logger *slog.Logger
 	// Soon schedules a retry: it must call again after a short delay, on another goroutine. The log uses it while it lacks disk space or
 	// file descriptors. By default the log retries only when it rejects another record.

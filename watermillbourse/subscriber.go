@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync"
 
@@ -25,7 +26,7 @@ type SubscriberOptions struct {
 	// Work holds the settings of each subscription. A message counts as a running handler until its Ack or Nack. Concurrency is therefore
 	// the limit on unacked messages (default 1), and Grace is how long they can still be acked after the subscription ends.
 	Work bourse.WorkOptions
-	// Logger is told why a subscription ended unexpectedly, for example because its queue was deleted. Default: no logging.
+	// Logger is told why a subscription ended unexpectedly, for example because its queue was deleted. Default: slog.Default().
 	Logger watermill.LoggerAdapter
 }
 
@@ -49,6 +50,9 @@ var (
 func NewSubscriber(b Broker, opts SubscriberOptions) *Subscriber {
 	opts.ConsumerGroup = cmp.Or(opts.ConsumerGroup, "default")
 	opts.Queue.MaxRetries = cmp.Or(opts.Queue.MaxRetries, bourse.NoLimit)
+	if opts.Logger == nil {
+		opts.Logger = watermill.NewSlogLogger(slog.Default())
+	}
 	life, end := context.WithCancel(context.Background())
 	return &Subscriber{b: b, opts: opts, life: life, end: end}
 }
@@ -120,7 +124,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	go func() { // ends with ctx or with the Work; Close waits for finish
 		err := sub.follow(w)
 		finish()
-		if err != nil && s.opts.Logger != nil {
+		if err != nil {
 			defer func() { _ = recover() }() // there is nowhere to report a logger that panics
 			s.opts.Logger.Error("Subscription ended unexpectedly", err, watermill.LogFields{"topic": topic, "queue": s.Queue(topic)})
 		}

@@ -21,7 +21,7 @@ type Options struct {
 	// Login checks the basic authentication of a request. Any error refuses it, and is logged but not sent. Login is called concurrently,
 	// for each request, and never with an empty password. The handler does not check that the password has come over TLS.
 	Login func(ctx context.Context, user, password string) (User, error)
-	// Logger receives refused logins: a burst of ten, and then one a second. Nil disables logging.
+	// Logger receives refused logins: a burst of ten, and then one a second. The default is slog.Default().
 	Logger *slog.Logger
 }
 
@@ -63,7 +63,7 @@ func NewHandler(server *amqp.Server, opts Options) (*Handler, error) {
 	}
 	h := &Handler{
 		server: view.Of(server), opts: opts, clock: clock.New(nil, nil), hosts: map[view.VHost]*host{},
-		refusals: accept.NewRefusals(cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))),
+		refusals: accept.NewRefusals(cmp.Or(opts.Logger, slog.Default())),
 		logins:   make(semaphore, maxLogins), lists: make(semaphore, maxLists),
 	}
 	h.started = monotonic(h.clock)

@@ -37,7 +37,7 @@ func run() error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: "hello-data", Logger: slog.Default()})
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: "hello-data"})
 	if err != nil {
 		return err
 	}

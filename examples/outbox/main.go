@@ -72,7 +72,7 @@ func run(ctx context.Context, dir string, out io.Writer) {
 	db.SetMaxOpenConns(1) // SQLite has one writer at a time
 	_, err = db.ExecContext(ctx, schema)
 	check(err)
-	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: filepath.Join(dir, "broker"), Logger: slog.Default()})
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: filepath.Join(dir, "broker")})
 	check(err)
 	_, err = b.Reconcile(ctx, bourse.ReconcileOptions{}, bourse.JobQueue("points"))
 	check(err)

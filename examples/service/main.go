@@ -72,7 +72,7 @@ func run(ctx context.Context, c config, out io.Writer) error {
 	}
 	defer listener.Close()
 
-	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: c.dir, Logger: slog.Default()})
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: c.dir})
 	if err != nil {
 		return err
 	}

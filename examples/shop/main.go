@@ -99,7 +99,7 @@ func main() {
 	defer stop()
 	listener, err := net.Listen("tcp", cmp.Or(os.Getenv("ADDR"), "localhost:8080"))
 	check(err)
-	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: "shop-data", Logger: slog.Default()})
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: "shop-data"})
 	check(err)
 	_, err = b.Reconcile(ctx, bourse.ReconcileOptions{Prune: true}, settings...)
 	check(err)

@@ -27,7 +27,7 @@ func run() error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: cmp.Or(os.Getenv("DATA_DIR"), "data"), Logger: slog.Default()})
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: cmp.Or(os.Getenv("DATA_DIR"), "data")})
 	if err != nil {
 		return err
 	}

@@ -138,7 +138,7 @@ type benchRun struct {
 }
 
 func (l benchOptions) measure(c *call) (m benchResult, err error) {
-	opts := bourse.Options{InMemory: l.Durability == "memory"}
+	opts := bourse.Options{InMemory: l.Durability == "memory", Logger: silent}
 	if !opts.InMemory {
 		opts.Dir, err = os.MkdirTemp(l.parent, "bourse-bench-")
 		if err != nil {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -108,11 +109,12 @@ func openWithClock(ctx context.Context, dir string, as bourse.LocalOptions, cloc
 	} else if err != nil {
 		return exitError, explainMissingFormat(dir, err)
 	}
+	as.Logger = cmp.Or(as.Logger, silent)
 	engine, err := bourse.NewLocalEngine(dir, as)
 	var b *bourse.Broker
 	if err == nil {
 		// Only the program knows whether its schedules are still wanted, so the CLI does not run them.
-		b, err = bourse.NewBroker(ctx, bourse.Options{Engine: engine, Clock: clock, ScheduleWait: bourse.MaxDelay})
+		b, err = bourse.NewBroker(ctx, bourse.Options{Engine: engine, Clock: clock, ScheduleWait: bourse.MaxDelay, Logger: silent})
 	}
 	if err != nil {
 		return statusOf(err), err
@@ -132,7 +134,7 @@ func openOrJoin(ctx context.Context, dir string, offline func() (int, error), jo
 		if !errors.Is(inUse, bourse.ErrDirInUse) {
 			return status, inUse
 		}
-		b, err := remote.Dial(ctx, "unix:"+dir, remote.Options{})
+		b, err := remote.Dial(ctx, "unix:"+dir, remote.Options{Logger: silent})
 		if err != nil {
 			return exitError, err
 		}

@@ -87,7 +87,7 @@ func (c *call) dial() (*connection, error) {
 	if c.name == "cluster" { // it has to work without a majority
 		ctx = backend.ForOperator(ctx)
 	}
-	b, err := remote.Dial(ctx, c.at, remote.Options{Token: c.token, NewToken: c.tokenRereader()})
+	b, err := remote.Dial(ctx, c.at, remote.Options{Token: c.token, NewToken: c.tokenRereader(), Logger: silent})
 	if invalid, ok := errors.AsType[*bourse.InvalidError](err); ok && invalid.Field == "Options.Token" {
 		return nil, fmt.Errorf("the token in %s %s", c.origin(tokenSource), invalid.Reason)
 	} else if errors.Is(err, remote.ErrDisconnected) {

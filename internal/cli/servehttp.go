@@ -32,10 +32,12 @@ type httpLog struct {
 
 func (l httpLog) Write(p []byte) (int, error) {
 	line := strings.TrimSuffix(string(p), "\n")
-	if strings.HasPrefix(line, "http: TLS handshake error") {
-		l.refusals.Warn("an HTTP connection was refused", "err", line)
-	} else {
+	switch {
+	case !strings.HasPrefix(line, "http: TLS handshake error"):
 		l.log.Warn(line)
+	case strings.HasSuffix(line, ": "+io.EOF.Error()): // the peer has hung up; see httplimit
+	default:
+		l.refusals.Warn("an HTTP connection was refused", "err", line)
 	}
 	return len(p), nil
 }

@@ -49,7 +49,7 @@ func (u *Uploader) openRun(ctx context.Context, c client) error {
 	if p.head != nil {
 		l = p.head.successor(number)
 	} else {
-		u.log.Warn("the bucket has no backup under this prefix, so a new one is started")
+		u.log.Info("the bucket has no backup under this prefix, so a new one is started")
 		l = link{
 			Number: number, Chain: randomID(), Floor: number, From: logcopy.Beginning, End: logcopy.Beginning,
 			Base: base{First: number, Mark: logcopy.Beginning, Time: now},

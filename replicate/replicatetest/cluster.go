@@ -16,12 +16,14 @@
 package replicatetest
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/base64"
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"net"
 	"slices"
 	"sync"
@@ -99,10 +101,8 @@ func New(tb testing.TB, n int, opts bourse.Options) *Cluster {
 		added.config.Dir = tb.TempDir()
 		dial := func(ctx context.Context, to string) (net.Conn, error) { return ports.dial(ctx, address, to) }
 		*seam.Of(&added.config) = seam.Seams{Listen: ports.listen, Dial: dial}
-		if opts.Logger != nil {
-			added.options.Logger = opts.Logger.With("at", added.config.Name)
-			added.config.Logger = added.options.Logger
-		}
+		added.options.Logger = cmp.Or(opts.Logger, slog.Default()).With("at", added.config.Name)
+		added.config.Logger = added.options.Logger
 		c.nodes = append(c.nodes, added)
 	}
 	tb.Cleanup(c.reportFailures)

@@ -15,6 +15,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"runtime"
 	"slices"
@@ -197,7 +198,7 @@ func measureFootprint(o options, t *objectKind, n int) (f figures, err error) {
 		return f, err
 	}
 	begin := time.Now()
-	b, err := bourse.NewBroker(context.Background(), bourse.Options{Dir: dir})
+	b, err := bourse.NewBroker(context.Background(), bourse.Options{Dir: dir, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return f, err
 	}

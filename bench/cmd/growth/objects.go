@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"runtime"
 	"time"
 
@@ -34,6 +35,7 @@ type objectKind struct {
 
 func newFixture(opts bourse.Options, t *objectKind, n int) (*fixture, error) {
 	opts.InMemory = opts.Dir == ""
+	opts.Logger = slog.New(slog.DiscardHandler)
 	b, err := bourse.NewBroker(ctx, opts)
 	if err != nil {
 		return nil, err

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"log/slog"
 	"slices"
 	"strings"
 
@@ -101,6 +102,7 @@ func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry 
 	marks, failed := make(chan storage.Mark, 1), make(chan error, 1)
 	log, err = storage.Salvage(dir, storage.Options{
 		FS: files, SegmentBytes: salvageSegmentBytes, CacheBytes: -1, AheadBytes: -1,
+		Logger: slog.New(slog.DiscardHandler), // the report has what was found
 		Commit: func(_ []storage.Committed, err error) { // nothing is appended; Poke below triggers the call
 			if err != nil {
 				select {

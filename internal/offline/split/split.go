@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
@@ -35,6 +36,7 @@ func OpenGrouped(ctx context.Context, dir string, now model.Instant, groups topo
 	files := &frozenFS{FS: storage.Shadow()}
 	log, err := storage.Open(dir, storage.Options{
 		FS: files, SegmentBytes: 1 << 20, CacheBytes: -1, Commit: func([]storage.Committed, error) {},
+		Logger: slog.New(slog.DiscardHandler), // a repair of the shadow does not happen to the directory
 	})
 	if err != nil {
 		return nil, localengine.StorageError(err)

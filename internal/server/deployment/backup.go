@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -83,11 +84,12 @@ func (d *Deployment) Backup(ctx context.Context, w io.Writer) error {
 				return v.Broker.Backup(ctx, w)
 			}
 		}
-		engine, err := bourse.NewLocalEngine(dir, bourse.LocalOptions{ReadOnly: true})
+		silent := slog.New(slog.DiscardHandler) // what happens to this copy does not happen to the directory
+		engine, err := bourse.NewLocalEngine(dir, bourse.LocalOptions{ReadOnly: true, Logger: silent})
 		if err != nil {
 			return err
 		}
-		b, err := bourse.NewBroker(ctx, bourse.Options{Engine: engine, ScheduleWait: bourse.MaxDelay})
+		b, err := bourse.NewBroker(ctx, bourse.Options{Engine: engine, ScheduleWait: bourse.MaxDelay, Logger: silent})
 		if err != nil {
 			return err
 		}

@@ -141,12 +141,13 @@ func quoted(names []string) string {
 
 // check tries the topology of each virtual host on an empty broker in memory.
 func (c *Config) check(ctx context.Context) (err error) {
-	empty, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
+	silent := slog.New(slog.DiscardHandler)
+	empty, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Logger: silent})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, empty.Close()) }()
-	server, err := amqp.NewServer(empty, amqp.Options{Login: amqp.Users(nil)}) // it serves no listener, and so needs no shutdown
+	server, err := amqp.NewServer(empty, amqp.Options{Login: amqp.Users(nil), Logger: silent}) // without a listener it needs no shutdown
 	if err != nil {
 		return err
 	}

@@ -63,7 +63,7 @@ type state struct {
 // Open starts to serve a file. root is the broker of "/", or in a cluster that of the one virtual host, and stays the caller's. In a
 // single process the topology exists when Open returns. In a cluster it follows when there is a quorum.
 func Open(ctx context.Context, c *Config, root *bourse.Broker, opts Options) (*Deployment, error) {
-	d := &Deployment{opts: opts, log: cmp.Or(opts.Broker.Logger, slog.New(slog.DiscardHandler)), root: root}
+	d := &Deployment{opts: opts, log: cmp.Or(opts.Broker.Logger, slog.Default()), root: root}
 	d.refusals = accept.NewRefusals(d.log)
 	d.memory = admit.NewPool(d.memoryLimit())
 	opts.AMQP.Authenticate = d.authenticate

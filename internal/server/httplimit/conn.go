@@ -2,9 +2,12 @@ package httplimit
 
 import (
 	"context"
+	"io"
 	"net"
 	"sync/atomic"
 	"time"
+
+	"github.com/boursemq/bourse/internal/server/accept"
 )
 
 // A conn is a connection that counts.
@@ -42,6 +45,9 @@ func (c *conn) awaitClient() { c.forClient.begin(c.limiter.now()) }
 // Read waits for room when a header turns out to be large.
 func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
+	if err != nil && !c.handled.Load() && accept.HungUp(err) {
+		return n, io.EOF // an http.Server logs only the text of an error, and this text is the same on all systems
+	}
 	if n == 0 || c.handled.Load() {
 		return n, err
 	}

@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"context"
+	"log/slog"
 	"runtime"
 	"sync/atomic"
 	"testing"
@@ -97,7 +98,7 @@ func BenchmarkDrain(b *testing.B) {
 	} {
 		b.Run(how.name, func(b *testing.B) {
 			ctx := context.Background()
-			broker, err := bourse.NewBroker(ctx, bourse.Options{Dir: b.TempDir()})
+			broker, err := bourse.NewBroker(ctx, bourse.Options{Dir: b.TempDir(), Logger: slog.New(slog.DiscardHandler)})
 			require.NoError(b, err)
 			require.NoError(b, broker.Declare(ctx, bourse.Queue{Name: "deep"}))
 			batch := make([]bourse.Message, 1000)

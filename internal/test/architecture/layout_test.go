@@ -295,7 +295,9 @@ var layout = map[string]struct {
 	"s3bucket/cmd":       {below: true, imports: []string{"internal/cli", "s3bucket"}, tests: []string{".", "remote", "*"}},
 	"examples/outbox":    {imports: []string{".", "outbox", "*"}}, // a module of its own: it needs a database
 	"replicate/examples": {below: true, imports: []string{".", "engine", "admin", "remote", "replicate"}},
-	"replicate/cmd":      {below: true, imports: []string{".", "internal/cli", "replicate"}, tests: []string{"engine", "remote"}},
+	"replicate/cmd": {below: true, tests: []string{"engine", "remote"}, imports: []string{
+		".", "internal/cli", "internal/diskhealth", "replicate",
+	}},
 	// A module of its own: it needs the clients of the peers that we compare with.
 	"bench/peers": {below: true, imports: []string{".", "outbox", "remote", "amqp", "replicate", "bench", "*"}},
 	// The fault harness asks the backend whether its process has opened a shared directory itself.
@@ -307,13 +309,14 @@ var layout = map[string]struct {
 	"replicate/replicatetest":           {tests: testModules, imports: []string{".", "replicate"}},
 	"replicate/test/internal/deploy":    {tests: []string{".", "remote", "replicate/test/internal/faults/world", "*"}},
 	"replicate/test/internal/crashloop": {tests: []string{".", "remote", "storage", "replicate", "*"}},
+	"replicate/test/internal/quiet":     {tests: []string{".", "remote", "amqp", "amqp/management", "replicate", "*"}},
 	"replicate": {below: true, tests: []string{
 		"admin", "amqp", "durable", "flow", "remote", "internal/outbound", "internal/advice", "internal/backend", "internal/embedded",
 	}, imports: []string{
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/model",
 		"internal/topology", "internal/machine",
 		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "internal/jobhealth",
-		"internal/direct",
+		"internal/direct", "internal/server/accept",
 		"internal/diskhealth", "internal/bytesize", "internal/guard", "internal/diskhealth/occupy", "internal/offline/backupfile", "*",
 	}},
 }

@@ -68,6 +68,7 @@ var pageDeclarations = map[string]map[string]string{
 		"box": "*outbox.Box", "db": "*sql.DB", "tx": "*sql.Tx", "traced": "*otelbourse.Broker",
 		"o": "struct{ Customer string; Amount int }", "placed": "bourse.Kind[any]",
 	},
+	"README.md":                {"jobs": "bourse.Handler"},
 	"docs/reference/queues.md": {"handle": "bourse.Handler", "clearCache": "func()"},
 	"docs/topics/watermill.md": {"router": "*message.Router", "bill": "message.HandlerFunc"},
 }

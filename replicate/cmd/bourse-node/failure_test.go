@@ -16,7 +16,7 @@ func TestFailedNodeExits(t *testing.T) {
 	node := s.serve(s.options("node", 0, 1))
 	node.shows("1 voter")
 	testenv.Until(t, func() bool { return os.RemoveAll(s.path("node")) == nil })
-	node.ends(2, "bourse-node: serve: .*the node has failed")
+	node.ends(1, "bourse-node: serve: .*the node has failed")
 	if strings.Contains(node.String(), "panic") {
 		t.Fatal("the node has panicked")
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"math"
 	"slices"
 
@@ -40,6 +41,7 @@ func parseNewCluster(c cli.Call, most int) (cfg replicate.Config, from []string,
 	if err == nil {
 		cfg, err = clusterConfig(c, cli.Option[string](c, "dir"))
 	}
+	cfg.Logger = slog.New(slog.DiscardHandler) // the command prints its own results
 	switch {
 	case err != nil || onlyOn == "":
 	case cfg.Name == "":
@@ -134,7 +136,7 @@ func restore(c cli.Call) error {
 	if err != nil {
 		return err
 	}
-	// Without a Logger, Restore does not read the archive for an ID that was used before.
+	// With a Logger that discards, Restore does not read the archive for an ID that was used before.
 	compare := func(used *offline.UsedID) string { return used.CompareArchive(c.Context(), backup) }
 	return fillUnlessUsed(c, cfg, compare, func() error { return replicate.Restore(c.Context(), cfg, backup) })
 }

@@ -148,7 +148,11 @@ func (f *Failover) failOver(now time.Time) (again time.Duration) {
 	}
 	f.reportLosses(groups)
 	for node, count := range agreed {
-		f.env.Logger.Warn(electsAtOnce, "node", f.env.Cluster.Name(node), "groups", count)
+		log := f.env.Logger.Warn
+		if h := views[node].Hello; h != nil && h.Progress.Leaving { // it has stopped in order, and found no successor
+			log = f.env.Logger.Info
+		}
+		log(electsAtOnce, "node", f.env.Cluster.Name(node), "groups", count)
 	}
 	return again
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/boursemq/bourse/internal/server/accept"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 )
@@ -57,7 +58,7 @@ func (t *Transport) serve(raw net.Conn) {
 	c.acceptedConn, err = t.authenticate(raw)
 	t.handshaking.leave(raw)
 	if err != nil {
-		if t.ctx.Err() == nil && !hungUp(err) { // a TCP probe hangs up, and is not worth a warning
+		if t.ctx.Err() == nil && !accept.HungUp(err) {
 			t.Warn("a connection is refused", "address", raw.RemoteAddr().String(), "err", err)
 		}
 		return

@@ -124,7 +124,8 @@ func (s *sender) lost(why error) {
 	s.Close()
 	if now := time.Now(); s.ctx.Err() == nil && !now.Before(s.warnAt) {
 		s.warnAt = now.Add(warnInterval)
-		s.t.env.Logger.Warn("the connection to another node has failed", "address", s.t.env.Peers.View(s.to.node).Address, "err", why)
+		// Each restart of that node causes this. A node that stays away is the problem "unreachable".
+		s.t.env.Logger.Debug("the connection to another node has failed", "address", s.t.env.Peers.View(s.to.node).Address, "err", why)
 	}
 }
 

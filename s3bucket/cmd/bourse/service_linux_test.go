@@ -8,7 +8,6 @@ import (
 	"flag"
 	"fmt"
 	"log"
-	"log/slog"
 	"math/rand/v2"
 	"os"
 	"os/signal"
@@ -61,7 +60,7 @@ func runService(does mode, url, dir string) error {
 		return err
 	}
 	offsite := bourse.Offsite{Bucket: bucket, Wait: true, Keep: *window}
-	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir, Logger: slog.Default(), Offsite: offsite})
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir, Offsite: offsite})
 	if err != nil {
 		return err
 	}

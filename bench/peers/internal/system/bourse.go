@@ -4,12 +4,16 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"log/slog"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/bench/peers/internal/process"
 	"github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/replicate"
 )
+
+// silent keeps log records out of the results.
+var silent = slog.New(slog.DiscardHandler)
 
 // startEmbedded opens a broker in this process, with default options.
 func startEmbedded(ctx context.Context, r *Running) (client, error) {
@@ -18,7 +22,7 @@ func startEmbedded(ctx context.Context, r *Running) (client, error) {
 
 // startPreallocated opens a broker in this process, with as much preallocated log as the floor has.
 func startPreallocated(ctx context.Context, r *Running) (client, error) {
-	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: nodeDir(r.group.Dir, 0), Preallocate: r.env.logBytes()})
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: nodeDir(r.group.Dir, 0), Preallocate: r.env.logBytes(), Logger: silent})
 	if err != nil {
 		return nil, err
 	}
@@ -75,17 +79,17 @@ func (r *Running) newNodes(n int, secret string) (nodes []node, _ error) {
 
 func (n node) open(ctx context.Context) (*bourse.Broker, error) {
 	if n.Members == nil {
-		return bourse.NewBroker(ctx, bourse.Options{Dir: n.Dir})
+		return bourse.NewBroker(ctx, bourse.Options{Dir: n.Dir, Logger: silent})
 	}
 	engine, err := replicate.Start(replicate.Config{
 		Dir: n.Dir, NodeID: n.ID, RaftAddress: n.Members[n.ID], Listen: n.Listen, Members: n.Members,
-		Secret: n.Secret, InsecureLoopback: n.Secret == "",
+		Secret: n.Secret, InsecureLoopback: n.Secret == "", Logger: silent,
 		KeepLeaders: true, // otherwise a client could end up at the leader in the middle of a round
 	})
 	if err != nil {
 		return nil, err
 	}
-	return bourse.NewBroker(ctx, bourse.Options{Engine: engine})
+	return bourse.NewBroker(ctx, bourse.Options{Engine: engine, Logger: silent})
 }
 
 // startEmbeddedCluster opens three nodes in this process.
@@ -110,7 +114,7 @@ func startServers(n int) func(context.Context, *Running) (client, error) {
 			return nil, err
 		}
 		return newBourseClient(r, n, func(i int) (*bourse.Broker, error) {
-			return remote.Dial(ctx, addresses[i], remote.Options{Token: token})
+			return remote.Dial(ctx, addresses[i], remote.Options{Token: token, Logger: silent})
 		})
 	}
 }

@@ -60,7 +60,7 @@ func serve(config string) error {
 	}
 	var server interface{ Serve(net.Listener) error }
 	if c.AMQP {
-		server, err = amqp.NewServer(b, amqp.Options{Login: amqp.Users(map[string]string{amqpUser: c.Node.Secret})})
+		server, err = amqp.NewServer(b, amqp.Options{Login: amqp.Users(map[string]string{amqpUser: c.Node.Secret}), Logger: silent})
 	} else {
 		server, err = remote.NewServer(b, remote.ServerOptions{Secret: c.Node.Secret})
 	}

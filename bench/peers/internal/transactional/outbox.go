@@ -3,6 +3,7 @@ package transactional
 import (
 	"context"
 	"database/sql"
+	"log/slog"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -28,7 +29,7 @@ type outboxQueue struct {
 }
 
 func (settings outboxSettings) start(ctx context.Context, s *site) (queue, error) {
-	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: s.dir})
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: s.dir, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return nil, err
 	}

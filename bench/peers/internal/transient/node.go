@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/rpc"
 	"os"
 	"strings"
@@ -46,13 +47,14 @@ func serve(config string) error {
 	if err := json.Unmarshal([]byte(config), &c); err != nil {
 		return err
 	}
+	silent := slog.New(slog.DiscardHandler)
 	engine, err := replicate.Start(replicate.Config{
-		Dir: c.Dir, NodeID: c.ID, RaftAddress: c.Members[c.ID], Members: c.Members, Secret: c.Secret, FastTransient: true,
+		Dir: c.Dir, NodeID: c.ID, RaftAddress: c.Members[c.ID], Members: c.Members, Secret: c.Secret, FastTransient: true, Logger: silent,
 	})
 	if err != nil {
 		return err
 	}
-	b, err := bourse.NewBroker(context.Background(), bourse.Options{Engine: engine})
+	b, err := bourse.NewBroker(context.Background(), bourse.Options{Engine: engine, Logger: silent})
 	if err != nil {
 		return err
 	}

@@ -111,7 +111,11 @@ func (h *host) obey(ctx context.Context, order string, n int) (int, error) {
 	case "failures":
 		return len(h.failures), nil
 	case "work": // as a program without OnFailure does
-		h.failures <- h.broker.Work(ctx, "q", func(context.Context, *bourse.Delivery) error { return nil }, bourse.WorkOptions{})
+		err := h.broker.Work(ctx, "q", func(context.Context, *bourse.Delivery) error { return nil }, bourse.WorkOptions{})
+		if !errors.Is(err, bourse.ErrStorage) {
+			return 0, fmt.Errorf("Work has returned %w", err)
+		}
+		h.failures <- h.node.Close()
 		return 0, nil
 	case "failed":
 		return 0, h.checkFailed(ctx)

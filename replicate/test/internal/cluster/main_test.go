@@ -4,6 +4,7 @@ package cluster
 import (
 	"flag"
 	"fmt"
+	"log/slog"
 	"os"
 	"runtime"
 	"strconv"
@@ -73,6 +74,9 @@ func (silent) Panicf(format string, args ...any) { panic(fmt.Sprintf(format, arg
 // TestMain runs more tests at once than there are CPUs, unless it is told how many: those in real time mostly wait.
 func TestMain(m *testing.M) {
 	flag.Parse()
+	if os.Getenv("BOURSE_TEST_LOG") == "" {
+		slog.SetLogLoggerLevel(slog.LevelError + 1)
+	}
 	logger.SetLoggerFactory(func(string) logger.ILogger { return silent{} })
 	if *long {
 		inMemory = ""
