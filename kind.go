@@ -403,7 +403,8 @@ func (k Kind[T]) HandleMany(many Many, h func(ctx context.Context, jobs []Job[T]
 // starts at the first of these moments:
 //
 //   - It has Size jobs, or as many as Queue.Concurrency admits.
-//   - Wait has passed since its first job, or one of its jobs has waited for a tenth of its timeout or ack deadline.
+//   - Wait has passed since its first job, or one of its jobs has waited for a tenth of its timeout or ack deadline, or half of its
+//     remaining TTL.
 //   - All handlers of the Work wait for a call, so that no further job can come.
 //   - The Work stops.
 //

@@ -62,8 +62,8 @@ type Message struct {
 	// GroupID count as one group.
 	GroupID string
 	// TTL is how long the message may wait in a queue before it dies with ReasonExpired, at most MaxDelay. It counts from the arrival in
-	// that queue, or from the end of a delay. 0 means no limit; see also NoWait. If Queue.TTL is set too, the shorter one applies. An
-	// unacked message does not expire until it is requeued.
+	// that queue, or from the end of a delay. 0 means no limit; see also NoWait. If Queue.TTL is set too, the shorter one applies. It
+	// also expires in a backoff, and in the prefetch of Next or Work. Once the program has it, it does not expire until it is requeued.
 	TTL time.Duration
 	// Timeout is how long a Handler may run on this message before its context ends, at most MaxAckDeadline. If not 0, it overrides
 	// WorkOptions.Timeout, and extends a shorter ack deadline. It is stored as the header "bourse.timeout", within the header limits. It

@@ -99,7 +99,8 @@ type SubscribeOptions struct {
 // defaultPrefetch is enough for a fast consumer, and leaves part of a backlog to the others.
 const defaultPrefetch = 256
 
-// Next blocks until a delivery is available, and returns it.
+// Next blocks until a delivery is available, and returns it. A message whose TTL has ended in the prefetch goes back to its queue, and
+// expires there. That does not hold for NoWait, or with AutoAck.
 //
 // Errors: ctx.Err(), which also matches ErrNoQuorum if the node has none, or remote.ErrDisconnected if a client is reconnecting; ErrClosed
 // after Close, Cancel, Drain or Broker.Shutdown; ErrQueueGone if the queue was deleted; ErrStorage for an unreadable message. Such a
@@ -319,7 +320,7 @@ func (b *Broker) Get(ctx context.Context, queue string) (*Delivery, error) {
 	return d, nil
 }
 
-// deliver reads the message of got into in. It returns nil without an error if the delivery has ended meanwhile.
+// deliver reads the message of got into in. It returns nil without an error if the delivery has ended meanwhile, or its TTL has.
 func (s *Subscription) deliver(ctx context.Context, in *arena, c *pool.Attachment, got *backend.Delivery) (*Delivery, error) {
 	if err := backend.AwaitMessage(ctx, c.Consumer, got); err != nil {
 		c.PutBack([]backend.Delivery{*got})
@@ -328,6 +329,9 @@ func (s *Subscription) deliver(ctx context.Context, in *arena, c *pool.Attachmen
 	d, err := s.b.read(in, c.Consumer, got)
 	if err == nil && s.auto {
 		err = d.unacked.AutoAck()
+	} else if err == nil && !s.amqp && got.IsStale(s.b.clock) {
+		d.unacked.HandBack()
+		return nil, nil
 	}
 	switch {
 	case errors.Is(err, ErrStaleDelivery):

@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 )
@@ -235,14 +236,14 @@ type Ticket struct {
 	Overlay bool // it is in the overlay of the queue
 }
 
-// Delivery is a delivery without its message. It has 64 bytes and must not grow: a larger value is not copied in registers, which costs 50
-// ns per message.
+// Delivery is a delivery without its message. It is copied several times for each message, so it must stay small.
 type Delivery struct {
 	Ticket
 	Ref        engine.Ref // with Size and Part, where the backend stores the message
 	Deadline   model.Instant
 	Recall     model.Instant // when it is requeued if it is still buffered; model.Never if it was taken and put back
 	Arrived    model.Instant
+	StaleAt    model.Instant // when its TTL ends, so that it should be handed back instead of started; 0: never
 	Size       uint32
 	Deliveries uint32
 	Failures   uint32
@@ -257,6 +258,9 @@ type Delivery struct {
 func (d *Delivery) Before(other *Delivery) bool {
 	return d.Level > other.Level || d.Level == other.Level && d.Arrived < other.Arrived
 }
+
+// IsStale reports whether the TTL of d has ended while it was prefetched. It reads the clock only for a message with a TTL.
+func (d *Delivery) IsStale(c *clock.Keeper) bool { return d.StaleAt != 0 && d.StaleAt <= c.Now() }
 
 // Details is what Read returns besides the message.
 type Details struct {

@@ -88,6 +88,7 @@ func (q *Queue) appendDelivery(s model.SlotID, out []Effect) []Effect {
 	e.Failures = dv.Failures
 	e.At = dv.Deadline()
 	e.Arrived = dv.Arrived
+	e.StaleAt = q.staleAt(&dv.Entry)
 	return out
 }
 

@@ -77,6 +77,7 @@ type Effect struct {
 	Failures   uint32
 	At         model.Instant // deliver: the deadline; forward: the time of death; wake: when to tick
 	Arrived    model.Instant // deliver: when the message entered its queue; forward: not that, but when the death was due
+	StaleAt    model.Instant // deliver: when its TTL ends, or 0, see Queue.staleAt; not in the answer to a Take
 	Note       string
 }
 

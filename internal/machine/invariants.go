@@ -175,6 +175,7 @@ func (q *Queue) check(updated bool) {
 		waits || q.challenger() != nil, "queue 3: %d ready while a consumer has room",
 		q.ready.Len())
 	q.checkEarlierTTLs()
+	q.checkDoomed()
 	q.checkCopies()
 
 	seen := make(map[uint64]bool, q.Size())

@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// expiring is a ready message with the time when it expires.
+// expiring is a message with the time when it expires.
 type expiring struct {
 	at    model.Instant
 	seq   uint64
@@ -21,10 +21,15 @@ type expiring struct {
 
 func byExpiry(a, b expiring) bool { return a.at < b.at || a.at == b.at && a.seq < b.seq }
 
-// Only ready messages expire. Messages that have their own TTL or were requeued are listed in Queue.expiring, by time of expiry. All others
-// have the TTL of the queue, so within each level they expire in order of arrival, and it is enough to look at the first of each level. A
-// durable job that has started never expires, so it is kept with the requeued messages, and out of that order. After an update that keeps
-// earlier TTLs, the order holds within each of their ranges (messagettl.go).
+// A message expires while it is ready or in a backoff. The TTL of any other delayed message has not begun.
+//
+// Ready messages that have their own TTL or were requeued are listed in Queue.expiring, by time of expiry. All others have the TTL of the
+// queue, so within each level they expire in order of arrival, and it is enough to look at the first of each level. A durable job that has
+// started never expires, so it is kept with the requeued messages, and out of that order. After an update that keeps earlier TTLs, the
+// order holds within each of their ranges.
+//
+// A message that outlived its TTL in a backoff would hold its id, its group and its room, although it never runs again. So
+// Queue.doomed lists those whose TTL ends before their backoff does.
 
 // noWait reports whether e has the TTL NoWait, of its own or from its queue.
 func (q *Queue) noWait(e Entry) bool {
@@ -84,12 +89,51 @@ func (q *Queue) untrackExpiry(e *Entry) {
 	}
 }
 
+// doomedUnder returns the element of Queue.doomed for d, in a queue with the given TTL. ok is false if d is not listed there.
+func (q *Queue) doomedUnder(ttl time.Duration, d *delayed) (x expiring, ok bool) {
+	if d.Deliveries == 0 {
+		return x, false
+	}
+	x = expiring{at: q.expiryUnder(ttl, d.Entry), seq: d.Seq}
+	return x, x.at != 0 && x.at < d.at
+}
+
+// trackBackoff is trackExpiry for a message that has been delayed, and untrackBackoff is for one that no longer is.
+func (q *Queue) trackBackoff(d *delayed) {
+	if x, ok := q.doomedUnder(q.queueTTL(&d.Entry), d); ok {
+		trees.Make(&q.doomed, newExpiring)
+		btree.ReplaceOrInsert(q.doomed, x)
+	}
+}
+
+func (q *Queue) untrackBackoff(d *delayed) {
+	if btree.Len(q.doomed) == 0 {
+		return
+	}
+	if x, ok := q.doomedUnder(q.queueTTL(&d.Entry), d); ok {
+		btree.Delete(q.doomed, x)
+	}
+}
+
+// staleAt returns from when a consumer should hand the delivery of e back instead of starting it, or 0 for never. A message with the TTL
+// NoWait has had its consumer in time.
+func (q *Queue) staleAt(e *Entry) model.Instant {
+	if !e.HasOptional && !q.hasTTL() {
+		return 0
+	}
+	at := q.expiry(*e)
+	if at == 0 || q.noWait(*e) {
+		return 0
+	}
+	return at
+}
+
 // nextExpiry returns the message that expires first, and when. ok is false if no message expires.
 func (q *Queue) nextExpiry() (next expiring, ok bool) {
 	if q.expiring != nil {
 		next, ok = btree.Min(q.expiring)
 	}
-	if !q.hasTTL() {
+	if !q.hasTTL() && q.doomed == nil {
 		return next, ok
 	}
 	consider := func(x expiring) {
@@ -97,6 +141,13 @@ func (q *Queue) nextExpiry() (next expiring, ok bool) {
 			next = x
 			ok = true
 		}
+	}
+	if q.doomed != nil && q.rules.expiresInBackoff() {
+		first, _ := btree.Min(q.doomed)
+		consider(first)
+	}
+	if !q.hasTTL() {
+		return next, ok
 	}
 	for level := q.ready.UngroupedFrom(q.ready.Levels() - 1); level >= 0; level = q.ready.UngroupedFrom(level - 1) {
 		if e := q.ready.FirstInBlocks(level); e != nil {
@@ -112,9 +163,9 @@ func (q *Queue) nextExpiry() (next expiring, ok bool) {
 // hasTTL reports whether a message without a TTL of its own may expire.
 func (q *Queue) hasTTL() bool { return q.Def.TTL != 0 || q.hasEarlierTTLs() }
 
-// expireReady dead-letters the ready messages whose TTL is over, in the order in which they expired.
-func (q *Queue) expireReady(out []Effect) []Effect {
-	if q.salvaging || !q.hasTTL() && btree.Len(q.expiring) == 0 {
+// expireMessages dead-letters the messages whose TTL is over, in the order in which they expired.
+func (q *Queue) expireMessages(out []Effect) []Effect {
+	if q.salvaging || !q.hasTTL() && btree.Len(q.expiring) == 0 && q.doomed == nil {
 		return out
 	}
 	until := q.horizon()
@@ -123,12 +174,20 @@ func (q *Queue) expireReady(out []Effect) []Effect {
 		if !ok || next.at > until {
 			break
 		}
-		e, _ := q.takeReady(next.level, next.seq)
+		e := q.takeExpired(next)
 		q.work++
 		q.Count.Expired++
 		out = q.deadLetter(e, model.DeadExpired, "", out)
 	}
 	return out
+}
+
+// takeExpired removes the message that nextExpiry has returned.
+func (q *Queue) takeExpired(x expiring) Entry {
+	if b, ok := btree.Get(q.backoffs, backoffEntry{seq: x.seq}); ok {
+		return q.takeOut(model.Position{Seq: x.seq, State: model.StateDelayed, At: b.at})
+	}
+	return q.takeOut(model.Position{Seq: x.seq, State: model.StateReady, Level: x.level})
 }
 
 // expireNoWait dead-letters the messages with the TTL NoWait that became ready in this command and were not delivered.
@@ -289,6 +348,22 @@ func (*Machine) decodeEarlierTTLs(q *Queue, r *wire.Reader, _ func(engine.Ref)) 
 	}
 	q.ready.Requeued(track)
 	q.ready.Grouped(track)
+	q.doomed = nil
+	for d := range btree.All(q.delayed) {
+		q.trackBackoff(&d)
+	}
+}
+
+// checkDoomed tests invariant 28 of a queue.
+func (q *Queue) checkDoomed() {
+	listed := 0
+	for d := range btree.All(q.delayed) {
+		if x, ok := q.doomedUnder(q.queueTTL(&d.Entry), &d); ok {
+			listed++
+			invariant.Check(q.doomed != nil && btree.Has(q.doomed, x), "queue 28: message %d is not listed", d.Seq)
+		}
+	}
+	invariant.Check(listed == btree.Len(q.doomed), "queue 28: %d listed, %d expire in a backoff", btree.Len(q.doomed), listed)
 }
 
 // checkEarlierTTLs tests invariant 25 of a queue.

@@ -111,7 +111,7 @@ func (q *Queue) canDeliver() bool {
 	return q.nextConsumer() != nil && !q.deliveryBlocked() && q.servable()
 }
 
-// deliveryMustWait reports whether deliveries must wait for further steps, because an expired message is still ready or older messages are
+// deliveryMustWait reports whether deliveries must wait for further steps, because an expired message is still there or older messages are
 // being requeued. A queue with length limits does not wait for the latter, or it would refuse or evict messages although consumers have
 // room.
 func (q *Queue) deliveryMustWait() bool {

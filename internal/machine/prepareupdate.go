@@ -26,6 +26,9 @@ func (q *Queue) prepareUpdate(d model.Settings, now model.Instant) *preparation 
 	if fewer || q.retimes(&d) {
 		q.prepareReady(p)
 	}
+	if q.retimes(&d) {
+		q.prepareDoomed(p)
+	}
 	if fewer {
 		trees.Convert(&p.Rebuild, &q.delayed, func(m delayed) delayed { m.Entry = clamp(&d, m.Entry); return m })
 		trees.Convert(&p.Rebuild, &q.dying, func(m dying) dying { m.Entry = clamp(&d, m.Entry); return m })
@@ -171,6 +174,23 @@ func (n *nextReady) Stop() {}
 func (n *nextReady) swap() {
 	n.q.ready.ReplaceLevels(n.from, &n.ready)
 	n.q.expiring = n.expiring
+}
+
+// prepareDoomed lists the messages that expire in their backoff under a new TTL.
+func (q *Queue) prepareDoomed(p *preparation) {
+	next := newExpiring()
+	add := func(d delayed) {
+		if x, ok := q.doomedUnder(p.settings.TTL, &d); ok {
+			btree.ReplaceOrInsert(next, x)
+		}
+	}
+	remove := func(d delayed) {
+		if x, ok := q.doomedUnder(p.settings.TTL, &d); ok {
+			btree.Delete(next, x)
+		}
+	}
+	trees.Follow(&p.Rebuild, q.delayed, add, remove)
+	p.Swaps = append(p.Swaps, func() { q.doomed = next })
 }
 
 func (q *Queue) prepareDedup(p *preparation, d *model.Dedup) {

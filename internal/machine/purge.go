@@ -107,6 +107,7 @@ func (q *Queue) clear() {
 	q.unknownKinds = health.UnknownKinds{}
 	q.delayedBytes = 0
 	q.expiring = nil
+	q.doomed = nil
 	q.earlierTTLs = q.countedTTLs()
 }
 

@@ -26,7 +26,7 @@ import (
 //     updated.
 //  6. optionals has an element for exactly the messages with HasOptional.
 //  7. expiring lists exactly the ready messages that expire and that either have optional attributes or were requeued.
-//  8. After a command, no ready message has expired, except for those that stepLimit has left.
+//  8. After a command, no message that is ready or in a backoff has expired, except for those that stepLimit has left.
 //  9. ids has at most Dedup.MaxIDs elements, and inbox at most Inbox.MaxIDs.
 //  10. If ids last until their messages are done, each belongs to a message that is ready, unacked or delayed.
 //  11. If Dedup.FindsMessages, the id of each delayed message says when that message becomes ready.
@@ -50,6 +50,7 @@ import (
 //  25. Each range of earlierTTLs has messages, and its count of them is right.
 //  26. Each element of copies belongs to a dying message.
 //  27. Each record belongs to a message that is in the queue, or to a saved job. The history is within its size limit.
+//  28. doomed lists exactly the delayed messages that were delivered before, and expire before they are due.
 type Queue struct {
 	// What the queue is.
 	Def      model.QueueDef // its id and settings
@@ -66,6 +67,7 @@ type Queue struct {
 	messageTables                           // what only some messages have
 	backoffs      *btree.Tree[backoffEntry] // an index by seq of the delayed messages that were delivered before
 	expiring      *btree.Tree[expiring]     // an index of ready messages by time of expiry, see messagettl.go
+	doomed        *btree.Tree[expiring]     // the same for the messages whose TTL ends before their backoff does
 	noWaits       []expiring                // those with the TTL NoWait that the present command has made ready
 	earlierTTLs   ttlRanges                 // the TTLs that messages keep from before an update
 	copies        *btree.Tree[letterCopy]   // the targets that have stored a dying message

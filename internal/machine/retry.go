@@ -172,6 +172,7 @@ func (q *Queue) addedToDelayed(e Entry, at model.Instant) {
 		trees.Make(&q.backoffs, newBackoffs)
 		btree.ReplaceOrInsert(q.backoffs, backoffEntry{e.Seq, at})
 		q.indexIfResting(&e, at)
+		q.trackBackoff(&delayed{at, e})
 	}
 }
 
@@ -187,6 +188,7 @@ func (q *Queue) removedFromDelayed(d *delayed) {
 		q.noteDue(d)
 		btree.Delete(q.backoffs, backoffEntry{seq: d.Seq})
 		q.unindexResting(&d.Entry)
+		q.untrackBackoff(d)
 	}
 }
 

@@ -80,6 +80,7 @@ const (
 	RulesResilience
 	// RulesSafeDefaults adds:
 	//
+	//   - A message expires on time in a backoff too (messagettl.go).
 	RulesSafeDefaults
 
 	// RulesLatest is the highest version that this release knows.
@@ -166,7 +167,7 @@ func (m *Machine) SetRules(r Rules) {
 		q.rules = r
 		q.orderConsumers()
 		abandon(&q.prepared.update) // what an update keeps depends on the rules
-		if q.lifetime.begun {
+		if q.lifetime.begun || q.doomed != nil {
 			m.arm(q) // and so does what is due
 		}
 	}
@@ -294,6 +295,9 @@ func (r Rules) startsGroupsPerNode() bool { return r >= RulesOutages }
 
 // knowsCutOffs reports whether all replicas can apply a CmdCutOff.
 func (r Rules) knowsCutOffs() bool { return r >= RulesResilience }
+
+// expiresInBackoff reports whether a message expires on time in a backoff, and not only at its end.
+func (r Rules) expiresInBackoff() bool { return r >= RulesSafeDefaults }
 
 // letsJobsRest reports whether all replicas can apply a CmdRest. shared is Machine.Shared.
 func (r Rules) letsJobsRest(shared bool) bool {

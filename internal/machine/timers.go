@@ -122,7 +122,7 @@ func (q *Queue) fireTimers(out []Effect) []Effect {
 		q.archive.sawAttempts = false
 	}
 	q.expireIDs()
-	return q.expireReady(out)
+	return q.expireMessages(out)
 }
 
 // due returns when a tick next has something to do; 0: never.

@@ -13,10 +13,14 @@ import (
 
 // deliveryOf converts an effect to a delivery whose times are on the broker's clock. ahead is the machine's Clock.Ahead.
 func (c *Consumer) deliveryOf(e *machine.Effect, ahead model.Instant) backend.Delivery {
+	staleAt := e.StaleAt
+	if staleAt != 0 {
+		staleAt -= ahead
+	}
 	return backend.Delivery{
 		Ticket: c.ticket(e.Tag, e.Slot), Ref: e.Ref, Deadline: e.At - ahead, Arrived: e.Arrived - ahead, Size: e.Size,
 		Deliveries: e.Deliveries, Failures: e.Failures, Part: e.Part, Level: e.Level, CanWait: e.CanWait,
-		Crashes: e.Crashes, NearLimit: e.NearLimit,
+		Crashes: e.Crashes, NearLimit: e.NearLimit, StaleAt: staleAt,
 	}
 }
 

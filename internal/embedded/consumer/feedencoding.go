@@ -8,7 +8,8 @@ import (
 )
 
 // feedBatch is what a host sends to a proxy about that node's consumers. There is one for each batch of deliveries, so it has a compact
-// fixed layout and not the named fields of package codec. A later release may append to it.
+// fixed layout and not the named fields of package codec. A later release may append to it, behind all times of
+// appendStaleTimes.
 type feedBatch struct {
 	clock    machine.Clock
 	now      model.Instant
@@ -105,10 +106,40 @@ func (b *feedBatch) appendTo(dst []byte, message func(dst []byte, e *machine.Eff
 		return wire.AppendBool(wire.AppendBool(dst, v.grouped), v.peerHasRoom)
 	})
 	dst = appendEach(wire.AppendBool(dst, b.first), b.queues, appendNumber)
-	return appendEach(dst, b.states, func(dst []byte, cs *consumerState) []byte {
+	dst = appendEach(dst, b.states, func(dst []byte, cs *consumerState) []byte {
 		dst = appendNumbers(dst, uint64(cs.consumer), cs.epoch)
 		return appendEach(appendEach(dst, cs.unacked, appendEffect), cs.holds, appendNumber)
 	})
+	return b.appendStaleTimes(dst)
+}
+
+// allEffects yields the effects of b, and then the deliveries in its states.
+func (b *feedBatch) allEffects(yield func(*machine.Effect) bool) {
+	for i := range b.effects {
+		if !yield(&b.effects[i]) {
+			return
+		}
+	}
+	for _, cs := range b.states {
+		for i := range cs.unacked {
+			if !yield(&cs.unacked[i]) {
+				return
+			}
+		}
+	}
+}
+
+// appendStaleTimes appends Effect.StaleAt for each of allEffects, up to the last that has one. This ends the batch, so a proxy that does
+// not know these times ignores them.
+func (b *feedBatch) appendStaleTimes(dst []byte) []byte {
+	end := len(dst)
+	for e := range b.allEffects {
+		dst = wire.AppendVarint(dst, int64(e.StaleAt))
+		if e.StaleAt != 0 {
+			end = len(dst)
+		}
+	}
+	return dst[:end]
 }
 
 // decodeFeedBatch decodes a batch. Its messages share their memory with encoded.
@@ -137,5 +168,11 @@ func decodeFeedBatch(encoded []byte) (b feedBatch, _ error) {
 			decodeEach(r, minEffectBytes, decodeEffect), decodeEach(r, 1, decodeNumber[uint64]),
 		}
 	})
+	for e := range b.allEffects {
+		if r.Len() == 0 {
+			break
+		}
+		e.StaleAt = model.Instant(r.Varint())
+	}
 	return b, r.Err()
 }

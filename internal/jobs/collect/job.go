@@ -49,6 +49,8 @@ type Delivery interface {
 	Release(after time.Duration) error
 	// Deadline returns the deadline that the pool has set for the job, which middleware may hide.
 	Deadline() (time.Time, bool)
+	// TTLLeft returns for how long the job may still be started. ok is false if it has no TTL.
+	TTLLeft() (left time.Duration, ok bool)
 	// Settings returns the present settings of the queue.
 	Settings() model.QueueDef
 	// GroupsBlocked reports whether the queue has messages that wait only for their message groups.
@@ -110,6 +112,9 @@ func (j *Job) maxWait(now time.Time) time.Duration {
 	}
 	if at, ok := j.Context.Deadline(); ok && at.After(now) {
 		left = min(left, at.Sub(now))
+	}
+	if ttl, ok := j.Delivery.TTLLeft(); ok { // its call must begin before it expires, even if the timer is late
+		return min(left/waitShare, max(ttl/2, 0))
 	}
 	return left / waitShare
 }

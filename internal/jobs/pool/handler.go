@@ -36,6 +36,11 @@ func (w *Work) handle(on *runner, sub *subscription) {
 		j.Unacked.abandonRemoved()
 		return
 	}
+	if j.taken[0].IsStale(w.Clock) && !w.once {
+		w.free(j)
+		j.Unacked.HandBack()
+		return
+	}
 	u, timeout := j.Unacked, cmp.Or(j.Timeout, w.Timeout)
 	ctx := newHandlerContext(w.values, w.Clock, timeout, w.AutoExtend)
 	ctx.unacked = u

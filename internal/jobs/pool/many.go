@@ -52,6 +52,16 @@ func (c collected) Release(after time.Duration) error {
 
 func (c collected) Deadline() (time.Time, bool) { return c.u.ctx.ownDeadline(), true }
 
+func (c collected) TTLLeft() (left time.Duration, ok bool) {
+	h := c.u.ctx
+	var staleAt model.Instant
+	h.runner.with(h, func(*runNotes) { staleAt = h.runner.job.taken[0].StaleAt })
+	if staleAt == 0 {
+		return 0, false
+	}
+	return time.Duration(staleAt - h.clock.Now()), true
+}
+
 func (c collected) Settings() model.QueueDef { return c.u.Consumer.Settings() }
 
 func (c collected) GroupsBlocked() bool {

@@ -178,6 +178,10 @@ func (u *Unacked) AutoAck() error {
 	return err
 }
 
+// HandBack requeues a delivery whose TTL has ended before the program has seen it. The queue then expires the message by its own clock. If
+// the consumer refuses the release, the delivery has ended, or ends with that consumer.
+func (u *Unacked) HandBack() { _ = u.Settle(model.SettleRelease, model.NotStarted, "") }
+
 // AckAndPublish acks the delivery and publishes ms in one commit.
 func (u *Unacked) AckAndPublish(ctx context.Context, source backend.Source, diedIn []string, ms []model.Message) error {
 	if err := u.begin(ctx); err != nil {

@@ -39,6 +39,18 @@ func (q *refQueue) spendInGroup(group string, now time.Time) {
 	}
 }
 
+func (q *refQueue) refundInGroup(group string, now time.Time) {
+	bucket := q.groupRates[group]
+	if bucket == nil {
+		return
+	}
+	bucket.refund(now)
+	delete(q.throttled, group)
+	if until := bucket.heldUntil(now); !until.IsZero() {
+		q.throttled[group] = until
+	}
+}
+
 // debounce makes e due when its message, which is a duplicate, would be.
 func (q *refQueue) debounce(e *refEntry, now time.Time) {
 	switch {

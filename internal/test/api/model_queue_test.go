@@ -159,6 +159,12 @@ func (q *refQueue) spend(now time.Time) {
 	}
 }
 
+func (q *refQueue) refund(now time.Time) {
+	if q.Rate.Deliveries > 0 {
+		q.tokens = refCredit{new(big.Rat).Add(q.allowed(now), wholes(1)), now}
+	}
+}
+
 // opens returns the first instant at which a delivery is allowed.
 func (q *refQueue) opens() time.Time {
 	need := new(big.Rat).Sub(wholes(1), q.tokens.left)

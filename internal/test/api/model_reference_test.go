@@ -104,6 +104,7 @@ type refDelivery struct {
 	extended             bool
 	deliveries, failures int // as they were then
 	recall               time.Time
+	staleAt              time.Time // when its TTL ends; zero if it has none, or NoWait
 }
 
 type refConsumer struct {
@@ -209,7 +210,7 @@ func (r *reference) enqueue(m *refMessage, queues []*refQueue) {
 func (r *reference) dispatch(q *refQueue) {
 	maps.DeleteFunc(q.throttled, func(_ string, until time.Time) bool { return !until.After(r.clock.Now()) })
 	q.elect()
-	r.expireReady(q)
+	r.expireOverdue(q)
 	r.deliverAll(q)
 	r.lapse(q)
 }
@@ -250,6 +251,9 @@ func (r *reference) deliver(q *refQueue, c *refConsumer) *refDelivery {
 	c.outstandingDelivery++
 	l := &refDelivery{refEntry: e, consumer: c, tag: c.tag, deadline: r.clock.Now().Add(q.AckDeadline), deliveries: e.deliveries,
 		failures: e.failures, recall: r.clock.Now().Add(q.AckDeadline - q.AckDeadline/3)}
+	if q.lifetime(e) > 0 {
+		l.staleAt = q.expiry(e)
+	}
 	q.deliveries = append(q.deliveries, l)
 	return l
 }
@@ -444,6 +448,23 @@ func (r *reference) next(n int) (*refDelivery, error) {
 	return l, nil
 }
 
+// isStale reports whether Next hands the prefetched delivery l back.
+func (r *reference) isStale(l *refDelivery) bool {
+	return !l.consumer.auto && !l.staleAt.IsZero() && !l.staleAt.After(r.clock.Now())
+}
+
+// handBack requeues the first prefetched delivery of c, which does not count against a rate.
+func (r *reference) handBack(c *refConsumer) {
+	l, q := c.buffer[0], c.q
+	c.buffer = c.buffer[1:]
+	q.back(l)
+	q.count.Released++
+	q.refund(r.clock.Now())
+	q.refundInGroup(l.group, r.clock.Now())
+	q.ready = append(q.ready, l.refEntry)
+	r.dispatch(q)
+}
+
 func (r *reference) get(queue string) (*refDelivery, *refConsumer, error) {
 	q := r.queue(queue)
 	if q == nil {
@@ -580,7 +601,7 @@ func (q *refQueue) due() (at time.Time) {
 	if q.Rate.Deliveries > 0 && !q.paused && !q.saturated() && len(q.heads()) > 0 && q.eligible() != nil {
 		sooner(q.opens())
 	}
-	for _, e := range q.ready {
+	for _, e := range q.perishable() {
 		if at := q.expiry(e); !at.IsZero() {
 			sooner(at)
 		}
@@ -782,7 +803,18 @@ func (q *refQueue) lifetime(e *refEntry) time.Duration {
 	return q.TTL
 }
 
-// expiry returns when the ready message e expires, or zero if it never does. With NoWait it is the instant of arrival.
+// perishable returns the messages that expire if they have a TTL: the ready ones, and those in a backoff.
+func (q *refQueue) perishable() []*refEntry {
+	all := slices.Clone(q.ready)
+	for _, e := range q.delayed {
+		if e.deliveries > 0 {
+			all = append(all, e)
+		}
+	}
+	return all
+}
+
+// expiry returns when the perishable message e expires, or zero if it never does. With NoWait it is the instant of arrival.
 func (q *refQueue) expiry(e *refEntry) time.Time {
 	switch ttl := q.lifetime(e); {
 	case ttl == 0:
@@ -811,10 +843,10 @@ func (q *refQueue) awake(e *refEntry, now time.Time) {
 	q.ready = append(q.ready, e)
 }
 
-// expireReady dead-letters the ready messages whose TTL has passed.
-func (r *reference) expireReady(q *refQueue) {
+// expireOverdue dead-letters the messages whose TTL has passed.
+func (r *reference) expireOverdue(q *refQueue) {
 	var over []*refEntry
-	for _, e := range q.ready {
+	for _, e := range q.perishable() {
 		if at := q.expiry(e); !at.IsZero() && !at.After(r.clock.Now()) {
 			over = append(over, e)
 		}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -29,6 +30,11 @@ func TestHandlersAcrossStops(t *testing.T) {
 func TestUnknownKindsRestAndWake(t *testing.T) {
 	inBubble(t, "one process", func(t *testing.T) { RestAndWake(t, oneProcess(t)) })
 	inBubble(t, "a client", func(t *testing.T) { RestAndWake(t, client(t)) })
+}
+
+func TestTTLsAcrossStates(t *testing.T) {
+	inBubble(t, "one process", func(t *testing.T) { CrossTTLs(t, 15*time.Minute, oneProcess(t)) })
+	inBubble(t, "a client", func(t *testing.T) { CrossTTLs(t, 2*time.Minute, client(t)) })
 }
 
 func inBubble(t *testing.T, name string, f func(*testing.T)) {

@@ -78,7 +78,7 @@ func (c *Client) hello(needsReady, resume bool) protocol.Hello {
 	if len(os.Args) > 0 {
 		h.Program = filepath.Base(os.Args[0])
 	}
-	h.Features = append(h.Features, protocol.FeatureLeases, protocol.FeatureAddedTo, protocol.FeatureEarlyConfirms)
+	h.Features = append(h.Features, protocol.FeatureLeases, protocol.FeatureAddedTo, protocol.FeatureEarlyConfirms, protocol.FeatureStaleAt)
 	h.Features = append(h.Features, protocol.SettingFeatures()...)
 	if c.Operator {
 		h.Features = append(h.Features, protocol.FeatureOperator)

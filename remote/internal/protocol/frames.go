@@ -17,6 +17,9 @@ const FeatureJobs = "jobs"
 // FeatureAddedTo is among Hello.Features if the client reads a model.Acceptance in full. Others would take its queues for a duplicate.
 const FeatureAddedTo = "added_to"
 
+// FeatureStaleAt is among Hello.Features if the client reads backend.Delivery.StaleAt. Others would take its flag for a malformed frame.
+const FeatureStaleAt = "stale_at"
+
 // FeatureEarlyConfirms is among Welcome.Features if the server confirms transient messages before it stores them. It is among
 // Hello.Features if the client then keeps the floor of its stamps across sessions. With any other floor a queue could take such a message
 // for a late copy, so Message.Transient is cleared, and the message is stored before its confirm.

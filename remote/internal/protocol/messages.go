@@ -155,22 +155,20 @@ func appendTicket(dst []byte, t backend.Ticket) []byte {
 const (
 	ticketOverlay = 1 << iota
 	ticketCanWait // only in a delivery, and only for a client that has sent OpSetWindow
+	ticketStaleAt // only in a delivery, and only for a client with FeatureStaleAt
 )
 
 func decodeTicket(r *wire.Reader) backend.Ticket {
-	t, canWait := decodeFlaggedTicket(r)
-	if canWait {
-		r.Fail()
-	}
+	t, _ := decodeFlaggedTicket(r, ticketOverlay)
 	return t
 }
 
-func decodeFlaggedTicket(r *wire.Reader) (_ backend.Ticket, canWait bool) {
+func decodeFlaggedTicket(r *wire.Reader, allowed byte) (_ backend.Ticket, flags byte) {
 	tag, slot, flags := r.Uvarint(), r.Uvarint(), r.Byte()
-	if slot > 1<<31-1 || flags > ticketOverlay|ticketCanWait {
+	if slot > 1<<31-1 || flags&^allowed != 0 {
 		r.Fail()
 	}
-	return backend.Ticket{Tag: tag, Slot: model.SlotID(slot), Overlay: flags&ticketOverlay != 0}, flags&ticketCanWait != 0
+	return backend.Ticket{Tag: tag, Slot: model.SlotID(slot), Overlay: flags&ticketOverlay != 0}, flags
 }
 
 // Content holds the rare parts of a delivery: a dead-letter history, a read error, and the message's own retries. They are encoded by field
@@ -184,12 +182,16 @@ type Content struct {
 	Properties []byte
 }
 
-// AppendDelivery appends a delivery: ticket, deadline, recall, arrival, size, deliveries, failures, level and public tag; whether a Content
-// follows; the message. In a frame the consumer comes first.
+// AppendDelivery appends a delivery: ticket, StaleAt if it has one, deadline, recall, arrival, size, deliveries, failures, level and public
+// tag; whether a Content follows; the message. In a frame the consumer comes first.
 func AppendDelivery(dst []byte, d *backend.Delivery, tag uint64, c Content, m *model.Message, headers []byte) []byte {
 	dst = appendTicket(dst, d.Ticket)
 	if d.CanWait {
 		dst[len(dst)-1] |= ticketCanWait
+	}
+	if d.StaleAt != 0 {
+		dst[len(dst)-1] |= ticketStaleAt
+		dst = wire.AppendUint64(dst, uint64(d.StaleAt))
 	}
 	for _, at := range [...]model.Instant{d.Deadline, d.Recall, d.Arrived} {
 		dst = wire.AppendUint64(dst, uint64(at))
@@ -210,7 +212,12 @@ func AppendDelivery(dst []byte, d *backend.Delivery, tag uint64, c Content, m *m
 
 // DecodeDelivery reads a delivery up to its public tag. The rest is for DecodeContent.
 func DecodeDelivery(r *wire.Reader, d *backend.Delivery) {
-	d.Ticket, d.CanWait = decodeFlaggedTicket(r)
+	ticket, flags := decodeFlaggedTicket(r, ticketOverlay|ticketCanWait|ticketStaleAt)
+	d.Ticket = ticket
+	d.CanWait = flags&ticketCanWait != 0
+	if flags&ticketStaleAt != 0 {
+		d.StaleAt = model.Instant(r.Uint64())
+	}
 	d.Deadline = model.Instant(r.Uint64())
 	d.Recall = model.Instant(r.Uint64())
 	d.Arrived = model.Instant(r.Uint64())

@@ -148,6 +148,9 @@ func (d *consumer) deliver(got *backend.Delivery, slab *payload.Slab) (bytes int
 		large = d.bodies.Budget().Keep(m.Body, d.bodies.Reloader(got))
 		m.Body = nil // the body is the last part of the frame, and is appended below
 	}
+	if !c.readsStaleAt {
+		got.StaleAt = 0
+	}
 	b := wire.AppendUvarint(c.link.Begin(protocol.FrameDelivery), d.id)
 	b = protocol.AppendDelivery(b, got, details.Tag, protocol.Content{Deaths: details.Deaths, Err: err}, &m, headers)
 	if large == nil {

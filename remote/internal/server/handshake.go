@@ -246,6 +246,7 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 	c.limited = limited
 	c.grantLeases(hello)
 	c.readsAddedTo = slices.Contains(hello.Features, protocol.FeatureAddedTo)
+	c.readsStaleAt = slices.Contains(hello.Features, protocol.FeatureStaleAt)
 	c.dropsTransient = c.confirmsEarly() && !slices.Contains(hello.Features, protocol.FeatureEarlyConfirms)
 	c.takesHandles = slices.Contains(hello.Features, protocol.JournalValue.Name)
 	c.workerName = backend.ProcessName(hello.Program, hello.Host, hello.PID)

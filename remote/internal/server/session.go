@@ -54,6 +54,7 @@ type session struct {
 	workerName           string
 	dropsTransient       bool // the backend confirms early, and the client lacks protocol.FeatureEarlyConfirms
 	readsAddedTo         bool // the client has protocol.FeatureAddedTo
+	readsStaleAt         bool // the client has protocol.FeatureStaleAt
 	limited              bool // see servesOnlyOperator
 
 	mu        sync.Mutex
