@@ -65,8 +65,10 @@ func writeGolden(t *testing.T, h *host) {
 	}
 }
 
-func goldenBucket(t *testing.T) *buckettest.Bucket {
-	bucket, objects := buckettest.New(), os.DirFS(goldenDir+"/bucket")
+func goldenBucket(t *testing.T) *buckettest.Bucket { return bucketFrom(t, goldenDir+"/bucket") }
+
+func bucketFrom(t *testing.T, dir string) *buckettest.Bucket {
+	bucket, objects := buckettest.New(), os.DirFS(dir)
 	require.NoError(t, fs.WalkDir(objects, ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err
