@@ -91,7 +91,7 @@ func (b *Broker) Browse(ctx context.Context, queue string, opts BrowseOptions) i
 
 // BrowseOptions select the messages that Browse returns. The zero value selects all.
 type BrowseOptions struct {
-	States []State // only messages in these states; empty: all states
+	States []State // only messages in these states; nil: all; empty: none
 	Limit  int     // maximum number of messages; 0: no limit
 	After  Locator // resume after this message from an earlier Browse of the queue, even if it has since moved or gone
 	Since  Mark    // skip, without reading them, the messages that this Mark of the queue covers
@@ -125,7 +125,7 @@ func (opts BrowseOptions) request(queue string) (backend.BrowseRequest, error) {
 	if opts.Limit < 0 {
 		return r, engine.Invalid("BrowseOptions.Limit", "is %d, which is negative", opts.Limit)
 	}
-	if len(opts.States) > 0 {
+	if opts.States != nil {
 		r.States = 0
 	}
 	for _, s := range opts.States {

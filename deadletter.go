@@ -124,8 +124,13 @@ func (b *Broker) deadLetterQueuesIn(t *topology.Topology) map[string][]string {
 // Each message goes directly to the tail of its priority level, without routing. Deliveries and Failures restart at 0, and Exchange and
 // RoutingKey are restored from that Death. The message keeps its Deaths, and does not get its TTL back (see Death.TTL).
 //
-// In a queue with Dedup.UntilDone or UntilStarted, a replayed job holds its ID again. If another job holds that ID, the dead letter stays
-// where it is, and counts as Replayed.Failed.
+// A dead letter stays where it is, and counts as Replayed.Failed, if its queue is full. That holds for every Overflow: a replay evicts
+// nothing. It also stays if another job holds its ID in a queue with Dedup.UntilDone or UntilStarted, where a replayed job holds its ID
+// again.
+//
+// An orphan stays too, even if IDs or Only name it, and counts as Replayed.Orphans. That is the dead letter of a step that its flow no
+// longer waits for: the flow was cancelled, has otherwise ended, was forgotten, or has gone on without the step. The flow is read at most a
+// second before the move. If a remote client may not read it, the message stays, as Failed.
 //
 // Each move is atomic, so after a crash the message is in exactly one of the two queues. If the engine has a separate log per queue it may
 // be in both; in a cluster the next Replay then removes it without making a second copy. A message that cannot be moved stays and counts as
@@ -145,18 +150,16 @@ func (b *Broker) Replay(ctx context.Context, from string, opts ReplayOptions) (R
 	return r.done, err
 }
 
-// ReplayOptions select the messages that Replay moves, and limit its rate. The zero value moves all messages at full speed.
+// ReplayOptions select the messages that Replay moves, and limit its rate. The zero value selects all, at full speed.
 type ReplayOptions struct {
-	IDs    []string            // only messages with these IDs; empty: all
+	IDs    []string            // only messages with these IDs; nil: all; empty: none
 	Filter func(*Browsed) bool // only messages for which it returns true; nil: all; after a panic the message stays, as Failed
 	Rate   int                 // messages per second, evenly spaced; 0: no limit
 	Limit  int                 // maximum number of messages; 0: no limit
 	Only   Locator             // only this message, which is found without a scan; zero: all
 
-	// SkipOrphans leaves out the dead letters of steps that their flow no longer waits for: it was cancelled, has otherwise ended, was
-	// forgotten, or has gone on without the step. A replay would run them as plain jobs, such as a charge after its refund. The flow is
-	// read at most a second before the move. If a remote client may not read it, the message stays, as Failed.
-	SkipOrphans bool
+	// RunOrphans moves orphans too. They run as plain jobs, even if their flow has undone its work, such as a charge after its refund.
+	RunOrphans bool
 }
 
 // Replayed is the result of a Replay.
@@ -165,7 +168,7 @@ type Replayed struct {
 	Skipped  int             // messages that have no Deaths, or were delivered or removed before they could be moved
 	Failed   int             // messages that were not moved because of an error
 	Failures []ReplayFailure // the first 100 of these errors
-	Orphans  int             // messages that ReplayOptions.SkipOrphans has left out
+	Orphans  int             // messages that stay because no flow waits for them; see ReplayOptions.RunOrphans
 }
 
 // ReplayFailure is the reason why a message was not moved.
@@ -247,6 +250,12 @@ func (r *replay) run(ctx context.Context, from string) error {
 // candidates yields the messages to choose from, as Browse does.
 func (r *replay) candidates(ctx context.Context, from string) iter.Seq2[*Browsed, error] {
 	return func(yield func(*Browsed, error) bool) {
+		if r.opts.IDs != nil && len(r.opts.IDs) == 0 {
+			if _, err := r.b.backend.Mark(ctx, from); err != nil { // a missing queue is an error with any selection
+				yield(nil, err)
+			}
+			return
+		}
 		if r.opts.Only != (Locator{}) {
 			if m, err := r.b.Peek(ctx, r.opts.Only); m == nil || m.State == StateReady || m.State == StateDelayed {
 				yield(m, withJobAdvice(err))
@@ -271,7 +280,7 @@ func (r *replay) candidates(ctx context.Context, from string) iter.Seq2[*Browsed
 // moveAll starts the moves of all selected messages. It does not wait for the last ones.
 func (r *replay) moveAll(ctx context.Context, from string) error {
 	candidates, orphans := r.candidates(ctx, from), orphanCheck{b: r.b}
-	if r.opts.SkipOrphans {
+	if !r.opts.RunOrphans {
 		candidates = orphans.readAhead(candidates)
 	}
 	for m, err := range candidates {
@@ -279,7 +288,7 @@ func (r *replay) moveAll(ctx context.Context, from string) error {
 		case m == nil:
 			return err
 		case err != nil:
-			if len(r.opts.IDs) == 0 {
+			if r.opts.IDs == nil {
 				r.failed(m, err)
 			}
 			continue
@@ -305,7 +314,7 @@ func (r *replay) moveAll(ctx context.Context, from string) error {
 		if err := r.pace(ctx); err != nil {
 			return err
 		}
-		if r.opts.SkipOrphans { // after the pause, during which the flow may have been cancelled
+		if !r.opts.RunOrphans { // after the pause, during which the flow may have been cancelled
 			switch isOrphan, err := orphans.isOrphan(ctx, m); {
 			case errors.Is(err, backend.ErrDenied):
 				r.failed(m, err)
@@ -330,7 +339,7 @@ func (r *replay) limitReached() bool { return r.opts.Limit > 0 && r.done.Moved >
 
 // wanted reports whether m is to be moved. The error is a panic of the filter.
 func (r *replay) wanted(m *Browsed) (yes bool, err error) {
-	if len(r.opts.IDs) > 0 {
+	if r.opts.IDs != nil {
 		if _, listed := r.found[m.ID]; !listed {
 			return false, nil
 		}
@@ -423,7 +432,7 @@ func (r *replay) collect() error {
 // maxOrphanCheckAge is for how long a replay trusts what it has read of a flow. A slow replay must notice that the flow was cancelled.
 const maxOrphanCheckAge = instant(time.Second)
 
-// orphanCheck serves ReplayOptions.SkipOrphans. It reads a page of messages ahead, so that one lookup covers all steps of a flow in it.
+// orphanCheck finds the orphans of a replay. It reads a page of messages ahead, so that one lookup covers all steps of a flow in it.
 type orphanCheck struct {
 	b      *Broker
 	page   orphan.Page

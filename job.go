@@ -145,7 +145,8 @@ func (b *Broker) Jobs(ctx context.Context, q JobQuery) (JobPage, error) {
 	return page, nil
 }
 
-// JobQuery selects the jobs that match all its fields. The zero value of a field selects all.
+// JobQuery selects the jobs that match all its fields. The zero value of a field selects all, and a list that is empty but not
+// nil selects none.
 type JobQuery struct {
 	// Queues includes the dead letters of these queues. Without it, a client searches all queues from which it may consume.
 	Queues  []string
@@ -212,8 +213,11 @@ func (b *Broker) findJobs(ctx context.Context, q *JobQuery) (jobsearch.Page, err
 		ID: q.ID, Seq: q.Seq, Kind: q.Kind, GroupID: q.GroupID, Error: q.Error, Args: q.Args,
 		Since: jobsearch.InstantOf(q.Since), Until: jobsearch.InstantOf(q.Until),
 	}
-	for _, state := range q.States {
-		s.Filter.States = append(s.Filter.States, string(state))
+	if q.States != nil {
+		s.Filter.States = make([]backend.JobState, len(q.States))
+	}
+	for i, state := range q.States {
+		s.Filter.States[i] = string(state)
 	}
 	return s.Find(ctx, q.After, cmp.Or(q.Limit, 100))
 }

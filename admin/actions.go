@@ -231,8 +231,19 @@ func (s *server) changeInOnePass(r *request, f *filter, limit int, change bulkCh
 	return failed
 }
 
+// orphanParams say whether a replay moves orphans. A client sends skip_orphans because an earlier release moves them without it.
+const orphanParams = "run_orphans skip_orphans"
+
+func (r *request) runsOrphans() bool {
+	run, skip := r.flag("run_orphans"), r.flag("skip_orphans")
+	if run && skip {
+		r.reject(apierror.Invalid("run_orphans", "cannot be combined with skip_orphans"))
+	}
+	return run
+}
+
 func (s *server) replayMatching(r *request) (any, error) {
-	opts := bourse.ReplayOptions{Rate: r.number("rate", 0, 1, bourse.MaxRate), SkipOrphans: r.flag("skip_orphans")}
+	opts := bourse.ReplayOptions{Rate: r.number("rate", 0, 1, bourse.MaxRate), RunOrphans: r.runsOrphans()}
 	f, limit, err := s.actionFilter(r, bourse.StateReady, bourse.StateDelayed)
 	if err != nil {
 		return nil, err
@@ -308,7 +319,7 @@ func (s *server) abortMessage(r *request) (any, error) { return r.changeMessage(
 func (s *server) promoteMessage(r *request) (any, error) { return r.changeMessage(s.b.Promote) }
 
 func (s *server) replayMessage(r *request) (any, error) {
-	skipOrphans := r.flag("skip_orphans")
+	runOrphans := r.runsOrphans()
 	r.reject(r.checkNoBody())
 	m, err := s.peek(r.ctx, r)
 	switch {
@@ -322,7 +333,7 @@ func (s *server) replayMessage(r *request) (any, error) {
 		return nil, apierror.New("not_dead",
 			"message %d is not a dead letter, so there is no source queue to replay it to; promote runs a delayed job now", m.Seq)
 	}
-	done, err := s.b.Replay(r.ctx, r.name, bourse.ReplayOptions{Only: m.Locator, SkipOrphans: skipOrphans})
+	done, err := s.b.Replay(r.ctx, r.name, bourse.ReplayOptions{Only: m.Locator, RunOrphans: runOrphans})
 	j := replayedToJSON(done)
 	j.Complete = true
 	if err == nil && len(done.Failures) > 0 {

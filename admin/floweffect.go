@@ -52,7 +52,7 @@ func effectOfLosing(f *flow.Status, step *flow.StepStatus) flowEffect {
 		return effectFails
 	case isOptional(step):
 		return effectNone
-	case pending && (step.Callback || policyOf(f, step) == flow.Continue):
+	case pending && (step.Callback || policyOf(f, step) != flow.CancelRest):
 		return effectFails
 	case pending:
 		return effectCancels
@@ -90,14 +90,16 @@ func (e flowEffect) describe(f *flow.Status, step *flow.StepStatus) string {
 		return fmt.Sprintf("This deletes a dead letter of the flow %q, which will then wait for its replay until you cancel it.", f.ID)
 	case e == effectPreventsRetry:
 		return fmt.Sprintf("This deletes a job that a retry of the failed flow %q needs. That step can then only be skipped.", f.ID)
-	case step.State == flow.StepDead && e == effectCancels:
-		return fmt.Sprintf("The flow %q waits for the replay of a dead step, and will fail without it. That cancels the rest, "+
-			"%d of its %d steps.%s", f.ID, unfinished, f.Counts.Total, undo)
 	case e == effectCancels:
 		return fmt.Sprintf("This cancels the rest of the flow %q, %d of its %d steps, and the flow ends as failed.%s",
 			f.ID, unfinished, f.Counts.Total, undo)
 	case step.Callback:
 		return fmt.Sprintf("This removes the callback %s of the flow %q, so the flow cannot end as done.", step.Name, f.ID)
+	case step.State == flow.StepDead:
+		return fmt.Sprintf("The flow %q waits for the replay of a dead step, and will fail without it. That cancels the steps that "+
+			"depend on it.%s", f.ID, undo)
+	case policyOf(f, step) == flow.WaitForReplay:
+		return fmt.Sprintf("This makes the flow %q fail, and cancels the steps that depend on what is removed.%s", f.ID, undo)
 	}
 	return fmt.Sprintf("This makes the flow %q fail. Its other steps still run, but OnSuccess is skipped.%s", f.ID, undo)
 }

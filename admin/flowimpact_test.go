@@ -24,14 +24,15 @@ func TestFlowImpacts(t *testing.T) {
 		f.untilReady("q", 1)
 		f.kill("q", 1, "no")
 		testenv.Until(t, func() bool { return f.ok("GET /flows/held").at("counts.dead") == 1.0 })
-		f.startFlow(flow.Flow{ID: "chain", Steps: flow.Chain(flow.NewStep("a", work, 1), flow.NewStep("b", later, 2))})
+		chain := flow.Chain(flow.NewStep("a", work, 1), flow.NewStep("b", later, 2))
+		f.startFlow(flow.Flow{ID: "chain", OnDead: flow.CancelRest, Steps: chain})
 		f.startFlow(flow.Flow{ID: "goes-on", OnDead: flow.Continue, Steps: []flow.Step{flow.NewStep("a", work, 1)}})
 		f.send("q", bourse.Message{ID: "plain/1"})
 		f.untilReady("q", 3)
 		for query, want := range map[string]string{
 			"q/flows":                                "chain goes-on: cancels fails",
 			"q/flows?scope=messages":                 "chain goes-on: cancels fails",
-			"q/flows?scope=queue":                    "chain held goes-on: cancels cancels fails",
+			"q/flows?scope=queue":                    "chain goes-on held: cancels fails fails",
 			"q/flows?id=goes-on/a":                   "goes-on: fails",
 			"q/flows?id=plain/1":                     ": ",
 			"q/flows?step=chain/a&step=plain/1":      "chain: cancels",
@@ -39,9 +40,9 @@ func TestFlowImpacts(t *testing.T) {
 			"later/flows":                            ": ",
 			"later/flows?scope=messages":             ": ",
 			"later/flows?scope=queue":                "chain: cancels",
-			"dlq/flows":                              "held: cancels",
-			"dlq/flows?scope=queue":                  "held: cancels",
-			"dlq/flows?step=held/a":                  "held: cancels",
+			"dlq/flows":                              "held: fails",
+			"dlq/flows?scope=queue":                  "held: fails",
+			"dlq/flows?step=held/a":                  "held: fails",
 		} {
 			answer := f.ok("GET /queues/" + query)
 			assert.Equal(t, want, answer.column("flows", "id")+": "+answer.column("flows", "effect"), query)

@@ -125,14 +125,14 @@ func TestImpactsAfterAFailure(t *testing.T) {
 	f := newFixture(t, bourse.Queue{Name: "q"}, bourse.Queue{Name: "idle"})
 	f.startTroubledFlows()
 	for query, want := range map[string]string{
-		"bourse.parked/flows":                "held undo failed: cancels fails prevents_retry",
-		"bourse.parked/flows?scope=messages": "held undo failed: cancels fails prevents_retry",
-		"q/flows?scope=queue":                "held undo failed: cancels fails prevents_retry",
+		"bourse.parked/flows":                "held undo failed: fails fails prevents_retry",
+		"bourse.parked/flows?scope=messages": "held undo failed: fails fails prevents_retry",
+		"q/flows?scope=queue":                "held undo failed: fails fails prevents_retry",
 		"q/flows?scope=messages":             ": ",
 		"bourse.parked/flows?step=undo/a":    ": ",
 		"bourse.parked/flows?step=done/a":    ": ",
 		"idle/flows?id=idle/a":               ": ",
-		"idle/flows":                         "idle: cancels", // its first job is optional
+		"idle/flows":                         "idle: fails", // its first job is optional
 	} {
 		answer := f.ok("GET /queues/" + query)
 		assert.Equal(t, want, answer.column("flows", "id")+": "+answer.column("flows", "effect"), query)

@@ -274,7 +274,7 @@ func TestSelectionsWarnOfFlows(t *testing.T) {
 		f.untilReady("q", 1)
 		f.ok("GET /job-records").has(t, `{"jobs.0.orphan":"cancelled","jobs.2.orphan":null}`)
 		f.ok("GET /job-records?select=replay").has(t, `{"selected.orphans.orphans":2,"selected.orphans.flows.0.id":"order"}`)
-		f.ok("GET /job-records?select=cancel").has(t, `{"selected.impact.flows.0.id":"chain","selected.impact.flows.0.effect":"cancels"}`)
+		f.ok("GET /job-records?select=cancel").has(t, `{"selected.impact.flows.0.id":"chain","selected.impact.flows.0.effect":"fails"}`)
 		f.withView(admin.View{Reads: func(string) bool { return true }}).ok("GET /job-records?select=cancel").
 			has(t, `{"selected.jobs":3,"selected.impact":null}`)
 	}, bourse.Queue{Name: "q"})

@@ -1,6 +1,6 @@
 package admin_test
 
-// Goal: the API marks and counts the dead letters that no flow waits for, leaves them out of a replay on request, and says why an active
+// Goal: the API marks and counts the dead letters that no flow waits for, replays them only on request, and says why an active
 // step does not move. Method: real flows, in this process and through a connection.
 
 import (
@@ -48,10 +48,13 @@ func TestOrphans(t *testing.T) {
 		f.ok("GET /queues/dlq/orphans?header=bourse.flow=held").has(t, `{"orphans":0,"flows":[]}`)
 
 		f.fails("invalid", "skip_orphans", "POST /queues/dlq/replay?skip_orphans=maybe")
+		f.fails("invalid", "run_orphans", "POST /queues/dlq/replay?skip_orphans=true&run_orphans=true")
+		f.ok("POST /queues/dlq/messages/2/replay?skip_orphans=false").has(t, `{"matched":1,"done":0,"orphans":1}`)
 		f.ok("POST /queues/dlq/messages/2/replay?skip_orphans=true").has(t, `{"matched":1,"done":0,"orphans":1}`)
 		f.ok("POST /queues/dlq/replay?skip_orphans=true&limit=1").has(t, `{"matched":5,"done":1,"orphans":4,"complete":false}`)
-		f.ok("POST /queues/dlq/replay?skip_orphans=true").has(t, `{"matched":5,"done":1,"orphans":4,"complete":true}`)
-		f.ok("POST /queues/dlq/replay").has(t, `{"matched":4,"done":4}`)
+		f.ok("POST /queues/dlq/replay").has(t, `{"matched":5,"done":1,"orphans":4,"complete":true}`)
+		f.ok("POST /queues/dlq/messages/2/replay?run_orphans=true").has(t, `{"matched":1,"done":1}`)
+		f.ok("POST /queues/dlq/replay?run_orphans=true").has(t, `{"matched":3,"done":3}`)
 	}, bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{RoutingKey: "dlq"}}, bourse.Queue{Name: "dlq"})
 }
 
@@ -96,7 +99,7 @@ func TestTheCostOfFindingOrphans(t *testing.T) {
 	calls.down = true
 	f.ok("GET /queues/bourse.parked/messages/4").has(t, `{"orphan":"unknown"}`)
 	f.ok("GET /queues/bourse.parked/orphans").has(t, `{"orphans":0,"unknown":100}`)
-	f.fails("no_quorum", "", "POST /queues/bourse.parked/replay?skip_orphans=true")
+	f.fails("no_quorum", "", "POST /queues/bourse.parked/replay")
 	require.Equal(t, 100, f.stats(bourse.ParkingQueue).Ready)
 
 	calls.down = false

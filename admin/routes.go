@@ -87,7 +87,7 @@ var routes = []route{
 	{"POST", "queues/{name}/cancel", filterParams + " limit all", (*server).cancelMatching},
 	{"POST", "queues/{name}/abort", filterParams + " limit all", (*server).abortMatching},
 	{"POST", "queues/{name}/promote", filterParams + " limit", (*server).promoteMatching},
-	{"POST", "queues/{name}/replay", filterParams + " limit rate skip_orphans", (*server).replayMatching},
+	{"POST", "queues/{name}/replay", filterParams + " limit rate " + orphanParams, (*server).replayMatching},
 
 	{"GET", "queues/{name}/messages/{ref}", "preview", (*server).getMessage},
 	{"GET", "queues/{name}/messages/{ref}/body", "", (*server).getBody},
@@ -96,7 +96,7 @@ var routes = []route{
 	{"POST", "queues/{name}/messages/{ref}/abort", "", (*server).abortMessage},
 	{"POST", "queues/{name}/messages/{ref}/promote", "", (*server).promoteMessage},
 	{"POST", "queues/{name}/messages/{ref}/reschedule", "", (*server).rescheduleMessage},
-	{"POST", "queues/{name}/messages/{ref}/replay", "skip_orphans", (*server).replayMessage},
+	{"POST", "queues/{name}/messages/{ref}/replay", orphanParams, (*server).replayMessage},
 
 	{"GET", "queues/{name}/jobs", "state kind after limit", (*server).listFinished},
 	{"GET", "queues/{name}/jobs/{job}", "wait_ms", (*server).getJob},

@@ -228,7 +228,7 @@ func TestResultsDoNotAskTheQueues(t *testing.T) {
 	})
 }
 
-func TestSkipOrphansLooksUpEachFlowOncePerPage(t *testing.T) {
+func TestReplayLooksUpEachFlowOncePerPage(t *testing.T) {
 	brokertest.Bubble(t, bourse.Options{}, []bourse.Declaration{bourse.Queue{Name: "q"}}, func(t *testing.T, b *bourse.Broker) {
 		spied, calls := spyOn(b)
 		replay := func(rejected int, opts bourse.ReplayOptions) bourse.Replayed {
@@ -243,16 +243,16 @@ func TestSkipOrphansLooksUpEachFlowOncePerPage(t *testing.T) {
 			return done
 		}
 		brokertest.Send(t, b, "q", "a", "b")
-		require.Equal(t, 2, replay(2, bourse.ReplayOptions{SkipOrphans: true}).Moved)
+		require.Equal(t, 2, replay(2, bourse.ReplayOptions{}).Moved)
 		_, err := b.Purge(t.Context(), "q")
 		require.NoError(t, err)
 		require.NoError(t, newBatch(t, b, flow.Flow{ID: "f"}, 128).Close(t.Context()))
-		require.Equal(t, 128, replay(128, bourse.ReplayOptions{}).Moved)
+		require.Equal(t, 128, replay(128, bourse.ReplayOptions{RunOrphans: true}).Moved)
 		require.Zero(t, calls.reads.Load())
-		require.Equal(t, 128, replay(128, bourse.ReplayOptions{SkipOrphans: true}).Moved)
+		require.Equal(t, 128, replay(128, bourse.ReplayOptions{}).Moved)
 		require.EqualValues(t, 2, calls.reads.Load())
 
 		time.AfterFunc(2500*time.Millisecond, func() { _ = flow.Cancel(t.Context(), b, "f") })
-		require.Equal(t, bourse.Replayed{Moved: 3, Orphans: 125}, replay(128, bourse.ReplayOptions{SkipOrphans: true, Rate: 1}))
+		require.Equal(t, bourse.Replayed{Moved: 3, Orphans: 125}, replay(128, bourse.ReplayOptions{Rate: 1}))
 	})
 }

@@ -25,7 +25,7 @@
 //
 //   - To add a step, Publish on its queue, and in a handler also Consume on the queue of the running step.
 //   - To continue or close a Batch, Publish on one of its queues. For a Batch without jobs, any queue counts.
-//   - To read a flow or wait for it, Publish or Consume on one of its queues. ReplayOptions.SkipOrphans needs that too.
+//   - To read a flow or wait for it, Publish or Consume on one of its queues. A Replay of its dead letters needs that too.
 //   - For Cancel, Retry and Skip, Publish or Consume on each of its queues, but nothing on those that hold its dead letters.
 //
 // Deleted queues do not count, and a flow whose queues were all deleted needs Administer.

@@ -97,8 +97,8 @@ type Policy uint8
 const (
 	// WaitForReplay holds back the steps that depend on the dead step until bourse.Broker.Replay has returned it to its queue and it has
 	// succeeded. Other steps keep running. If a step ends without a dead letter, because its queue discards dead letters or because it was
-	// aborted or purged, there is nothing to replay, and the rest is cancelled. So it is if its dead letter expires, or is purged or
-	// consumed.
+	// aborted or purged, there is nothing to replay. So it is if its dead letter expires, or is purged or consumed. The steps that depend
+	// on it, directly or through others, are then cancelled when their turn comes. All others run, and the flow ends as failed.
 	//
 	// The flow follows up to 16 copies of a dead letter, also into other dead-letter queues, and waits as long as one is left. Republishing
 	// a dead letter consumes it. A dead callback is waited for like a step; under the other policies it fails the flow.

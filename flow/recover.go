@@ -20,9 +20,9 @@ import (
 // The error is bourse.ErrNotFound if there is no such flow. It is ErrPrecondition, and nothing is changed, if OnFailure has been released,
 // if the flow was cancelled or was started by an earlier release, or if the job of a step is gone. The text then names the step.
 //
-// Length limits refuse none of the steps, except that a dead letter from a transient queue waits for room. A Batch that failed before Close
-// is open again: add the same jobs under the same ID, and close it within OpenTimeout. A flow that has dropped its jobs at MaxKeptBytes
-// cannot be retried.
+// Length limits refuse none of the steps. A dead letter waits for room if it would evict a message, or is in a transient queue. A Batch
+// that has stopped before Close is open again: add the same jobs under the same ID, and close it within OpenTimeout. A flow that has
+// dropped its jobs at MaxKeptBytes cannot be retried.
 //
 // Retry may race with Skip, Replay and Cancel, and the broker completes it after a crash. In a cluster it needs a quorum for each queue of
 // the flow and of its dead letters.

@@ -294,7 +294,7 @@ func (s *StepStatus) UnmarshalJSON(text []byte) error {
 // StepOptions selects the steps of a flow.
 type StepOptions struct {
 	State   StepState // "": all
-	Names   []string  // if there are any, only these steps, in this order; at most MaxAfter
+	Names   []string  // only these steps, in this order; at most MaxAfter; nil: all; empty: none
 	AddedBy string    // if not "", only the steps that this step has added
 	After   string    // the Next of the page before; "": the first page
 }
@@ -329,7 +329,11 @@ func queryStepPage(ctx context.Context, b *bourse.Broker, query backend.FlowQuer
 	if len(opts.Names) > MaxAfter {
 		err = engine.Invalid("StepOptions.Names", "has %d names, the limit is %d", len(opts.Names), MaxAfter)
 	}
-	query.Steps = &q
+	if opts.Names == nil || len(opts.Names) > 0 { // in a query, no names stand for all steps
+		query.Steps = &q
+	} else {
+		query.Activities = false
+	}
 	for err == nil {
 		var r backend.FlowReport
 		r, err = queryFlow(ctx, b, query)

@@ -20,7 +20,7 @@ func TestDialogsWarnOfFlows(t *testing.T) {
 		t.Helper()
 		for _, button := range buttons {
 			p.click("main", button)
-			p.see("dialog", `This cancels the rest of the flow "letters", 3 of its 3 steps`)
+			p.see("dialog", `This makes the flow "letters" fail, and cancels the steps that depend on what is removed`)
 			p.click("dialog", "Back")
 		}
 	}

@@ -9,7 +9,7 @@ import { findImpact, impactWarning, mergeImpacts } from "./impact.js";
 import { conditions, queryOf } from "./jobfilter.js";
 import { orMessages, queued, selectMessages } from "./messages.js";
 import { notify } from "./notifications.js";
-import { confirmLabel, mergeOrphans, orphanFields, orphanWarning, skipsOrphans } from "./orphans.js";
+import { chosenOrphanParams, confirmLabel, mergeOrphans, orphanFields, orphanWarning } from "./orphans.js";
 import { facts } from "./parts.js";
 import { session } from "./session.js";
 import { awaitingNote, suspendedWarning } from "./timeline.js";
@@ -106,7 +106,7 @@ async function countAndAsk(verb, filter, countJobs, alternative) {
     }
     const confirm = label(plural(jobs, "job"));
     const run = (values) => {
-      carryOut(verb, count, { rate: wholeNumber("rate", values.rate), skip_orphans: verb === "replay" ? skipsOrphans(values) : null });
+      carryOut(verb, count, { rate: wholeNumber("rate", values.rate), ...(verb === "replay" ? chosenOrphanParams(values) : {}) });
     };
     update({
       title: `${confirm}?`,

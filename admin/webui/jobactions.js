@@ -10,7 +10,7 @@ import { askToAbort, askToReschedule } from "./forms.js";
 import { findImpactOn, impactWarning } from "./impact.js";
 import { replayable } from "./messages.js";
 import { perform } from "./notifications.js";
-import { orphansAmong, orphanWarning } from "./orphans.js";
+import { orphanParams, orphansAmong, orphanWarning } from "./orphans.js";
 import { change, jobLink, queueLink } from "./parts.js";
 import { isSuspended, suspendedWarning, wakeButtons } from "./timeline.js";
 
@@ -39,8 +39,8 @@ function messageButtons({ queue: name, live: message, body, dead }, left) {
   const path = messagePath(message.ref);
 
   // The broker checks too, since the flow may have ended after the message was read.
-  async function sendReplay(skip_orphans) {
-    const { orphans } = await send("POST", `${path}/replay`, { name, skip_orphans });
+  async function sendReplay(runOrphan) {
+    const { orphans } = await send("POST", `${path}/replay`, { name, ...orphanParams(runOrphan) });
     if (orphans) return "The job was not replayed, since its flow has just stopped waiting for it.";
     left();
     return ["Replayed ", text(message.message_id), " to ", queueLink(message.deaths[0].queue), "."];
@@ -51,10 +51,10 @@ function messageButtons({ queue: name, live: message, body, dead }, left) {
     content: orphanWarning(orphansAmong([message])),
     confirm: "Replay as a plain job",
     danger: true,
-    run: () => sendReplay(false),
+    run: () => sendReplay(true),
   });
 
-  const replay = () => (message.orphan ? askToReplayOrphan() : perform(() => sendReplay(true)));
+  const replay = () => (message.orphan ? askToReplayOrphan() : perform(() => sendReplay(false)));
 
   const sendPromote = () => send("POST", `${path}/promote`, { name });
 

@@ -1,4 +1,4 @@
-// Orphans are the dead letters that their flow no longer waits for. A replay runs them as plain jobs, such as a charge after its refund.
+// Orphans are the dead letters that their flow no longer waits for. They would run as plain jobs, such as a charge after its refund.
 // So lists mark them, and each replay leaves them out unless the user has seen a warning and has chosen otherwise.
 
 import { get } from "./api.js";
@@ -53,12 +53,15 @@ export function orphanWarning({ orphans, unknown, flows }) {
   ].filter(Boolean).map((line) => h("p.banner.error", null, h("span", null, line)));
 }
 
-// orphanFields returns the choice that goes with orphanWarning. Pass the values of the dialog to skipsOrphans.
+// orphanFields returns the choice that goes with orphanWarning. Pass the values of the dialog to chosenOrphanParams.
 export const orphanFields = ({ orphans, unknown }) => (orphans + unknown === 0 ? [] : [
   { name: "orphans", label: "Dead letters that no flow waits for", choices: [["", "Leave them out"], ["replay", "Replay them too"]] },
 ]);
 
-export const skipsOrphans = (values) => values.orphans !== "replay";
+// orphanParams also says when not to run them, since the request may reach a node of an earlier release.
+export const orphanParams = (run) => (run ? { run_orphans: true } : { skip_orphans: true });
+
+export const chosenOrphanParams = (values) => orphanParams(values.orphans === "replay");
 
 // confirmLabel drops the count from the button of a replay if the count depends on that choice.
 export const confirmLabel = (label, found) => (orphanFields(found).length > 0 ? "Replay" : label);

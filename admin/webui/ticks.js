@@ -8,7 +8,7 @@ import { h } from "./dom.js";
 import { number, plural, text, visible } from "./format.js";
 import { findImpactOn, impactWarning, mergeImpacts } from "./impact.js";
 import { notify } from "./notifications.js";
-import { confirmLabel, orphanFields, orphansAmong, orphanWarning, skipsOrphans } from "./orphans.js";
+import { chosenOrphanParams, confirmLabel, orphanFields, orphansAmong, orphanWarning } from "./orphans.js";
 import { change, quiet } from "./parts.js";
 import { session } from "./session.js";
 import { awaitingNote, awaitsSignal, isSuspended, suspendedWarning } from "./timeline.js";
@@ -106,7 +106,7 @@ export class Ticks {
       confirm: confirmLabel(confirm, orphans),
       danger,
       fields: orphanFields(orphans),
-      run: (values) => this.#carryOut(verb, jobs, verb === "replay" ? { skip_orphans: skipsOrphans(values) } : {}, awaiting),
+      run: (values) => this.#carryOut(verb, jobs, verb === "replay" ? chosenOrphanParams(values) : {}, awaiting),
     });
   }
 

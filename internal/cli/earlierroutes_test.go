@@ -20,6 +20,5 @@ func TestWarningsOfFlowsAtAnEarlierRelease(t *testing.T) {
 	var warnings strings.Builder
 	c := &call{console: console{errs: &warnings}}
 	require.NoError(t, c.confirmFlows(api, "q", nil, true))
-	require.NoError(t, c.confirmOrphans(api, "q", "", nil, true))
-	require.Equal(t, 2, strings.Count(warnings.String(), "it is unknown whether"))
+	require.Contains(t, warnings.String(), "it is unknown whether")
 }

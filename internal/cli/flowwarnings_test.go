@@ -24,7 +24,8 @@ func TestCommandsWarnOfFlows(t *testing.T) {
 			id, seq := strings.ReplaceAll(strings.ReplaceAll(command, " ", "_"), "/", "_"), uint64(0)
 			p.with(func(b *bourse.Broker) {
 				kind := bourse.Kind[int]{Name: "send", Queue: "mail"}
-				_, err := flow.Start(ctx, b, flow.Flow{ID: id, Steps: []flow.Step{flow.NewStep("1", kind, 1), flow.NewStep("2", kind, 2)}})
+				steps := []flow.Step{flow.NewStep("1", kind, 1), flow.NewStep("2", kind, 2)}
+				_, err := flow.Start(ctx, b, flow.Flow{ID: id, OnDead: flow.CancelRest, Steps: steps})
 				require.NoError(t, err)
 				testenv.Until(t, func() bool {
 					for m := range b.Browse(ctx, "mail", bourse.BrowseOptions{}) {

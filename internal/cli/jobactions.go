@@ -37,7 +37,8 @@ var jobActionFlags = []Flag{
 	{Name: "all", Default: false, Usage: "with an action: the jobs of all queues; required if there is no filter and no ID"},
 	{Name: "yes", Default: false, Usage: "with an action: do not ask to confirm the count; required without a terminal"},
 	{Name: "rate", Arg: "N", Default: 0, Usage: "with -replay: jobs per second; default: unlimited"},
-	{Name: "skip-orphans", Default: false, Usage: "with -replay: leave out the dead letters that their flow no longer waits for"},
+	{Name: "run-orphans", Default: false, Usage: "with -replay: also replay the dead letters that their flow no longer waits for"},
+	skipOrphansFlag,
 }
 
 // chosenJobAction returns nil if the command only searches.
@@ -52,8 +53,8 @@ func (c *call) chosenJobAction() (chosen *jobAction, _ error) {
 		chosen = &jobActions[i]
 	}
 	switch {
-	case (c.given("rate") || c.given("skip-orphans")) && !option[bool](c, "replay"):
-		return nil, errors.New("-rate and -skip-orphans need -replay")
+	case (c.given("rate") || c.given("run-orphans") || c.given("skip-orphans")) && !option[bool](c, "replay"):
+		return nil, errors.New("-rate and -run-orphans need -replay")
 	case chosen == nil && (c.given("all") || c.given("yes")):
 		return nil, errors.New("-all and -yes need an action: -run, -replay, -cancel or -abort")
 	case chosen != nil && c.given("limit"):
@@ -116,10 +117,15 @@ func (c *call) actOnJobs(action *jobAction, filter url.Values) error {
 		c.note("-%s is for %s, and none of them matches", action.option, action.appliesTo)
 		return c.printJobsResult(actionResult{Complete: true}, action, nil)
 	}
-	if err := c.confirmJobs(action, selected); err != nil {
+	choice := c.chosenForOrphans(option[bool](c, "yes"))
+	if err := c.confirmJobs(action, selected, choice); err != nil {
 		return err
 	}
-	return c.withAPI(open, bourse.LocalOptions{}, func(api *apiClient) error { return c.changeSelected(api, action, selected.Parts) })
+	params := url.Values{}
+	if action.route == "replay" {
+		setOrphanParam(params, choice.runs(selected.Orphans))
+	}
+	return c.withAPI(open, bourse.LocalOptions{}, func(api *apiClient) error { return c.changeSelected(api, action, selected.Parts, params) })
 }
 
 // selectJobs adds all jobs that match.
@@ -201,7 +207,7 @@ func (api *apiClient) whyNotSelected(action *jobAction, filter url.Values) error
 }
 
 // confirmJobs prints the count and the warnings, and returns nil if the user agrees.
-func (c *call) confirmJobs(action *jobAction, selected *selectedJobs) error {
+func (c *call) confirmJobs(action *jobAction, selected *selectedJobs, choice orphanChoice) error {
 	var states []string
 	for _, state := range backend.JobStates {
 		if n := selected.States[state]; n > 0 {
@@ -211,11 +217,7 @@ func (c *call) confirmJobs(action *jobAction, selected *selectedJobs) error {
 	c.note("%s would be %s (%s)%s", counted(selected.Jobs, "job"), action.done, strings.Join(states, ", "),
 		includingSuspended(selected.Suspended))
 	c.noteImpacts(selected.Impact)
-	if !option[bool](c, "skip-orphans") {
-		c.noteOrphans(selected.Orphans)
-	} else if n := selected.Orphans.Orphans; n > 0 {
-		c.note("-skip-orphans leaves out %d of them", n)
-	}
+	c.noteOrphans(selected.Orphans, choice)
 	switch {
 	case option[bool](c, "yes"):
 		return nil
@@ -225,7 +227,7 @@ func (c *call) confirmJobs(action *jobAction, selected *selectedJobs) error {
 	return c.confirmWarning(false)
 }
 
-func (c *call) changeSelected(api *apiClient, action *jobAction, parts []selectedPart) error {
+func (c *call) changeSelected(api *apiClient, action *jobAction, parts []selectedPart, params url.Values) error {
 	if !c.given("timeout") {
 		api.timeout = 0
 	}
@@ -235,9 +237,7 @@ func (c *call) changeSelected(api *apiClient, action *jobAction, parts []selecte
 		if rate := option[int](c, "rate"); rate > 0 {
 			query.Set("rate", strconv.Itoa(rate))
 		}
-		if option[bool](c, "skip-orphans") {
-			query.Set("skip_orphans", "true")
-		}
+		maps.Copy(query, params)
 		body, _ := json.Marshal(map[string][]string{"selections": {part.Selection}}) // Marshal cannot fail for strings.
 		var result actionResult
 		err := api.call(http.MethodPost, "/queues/-/"+action.route, query, body, &result)

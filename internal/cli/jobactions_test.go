@@ -92,7 +92,7 @@ func TestActionsOnJobsWarnOfFlows(t *testing.T) {
 	_, err := flow.Start(ctx, p.b, flow.Flow{ID: "f", Steps: flow.Chain(flow.NewStep("1", kind, 1), flow.NewStep("2", kind, 2))})
 	require.NoError(t, err)
 	testenv.Until(t, func() bool { return len(p.ids("mail")) == 1 })
-	p.fails(`warning: This cancels the rest of the flow "f"`, "jobs", "-kind", "send", "-cancel")
+	p.fails(`warning: This makes the flow "f" fail, and cancels the steps that depend`, "jobs", "-kind", "send", "-cancel")
 
 	d, err := p.b.Get(ctx, "mail")
 	require.NoError(t, err)
@@ -100,7 +100,7 @@ func TestActionsOnJobsWarnOfFlows(t *testing.T) {
 	testenv.Until(t, func() bool { return len(p.ids(bourse.ParkingQueue)) == 2 })
 	p.ok("cancel-flow", "f")
 	p.fails("1 dead letter that no flow waits for", "jobs", "-all", "-replay")
-	require.Equal(t, "1 job replayed, 1 orphan left out\n", p.ok("jobs", "-all", "-replay", "-skip-orphans", "-yes"))
+	require.Equal(t, "1 job replayed, 1 orphan left out\n", p.ok("jobs", "-all", "-replay", "-yes"))
 }
 
 func TestPublishWarnsOfArgumentsThatAreNotJSON(t *testing.T) {

@@ -60,10 +60,10 @@ var replayCommand = Command{
 	Does: "moves dead letters from QUEUE, default bourse.parked, back to their source queues",
 	Flags: slices.Concat([]Flag{
 		{Name: "rate", Arg: "N", Default: 0, Usage: "messages per second; default: unlimited"},
-		{Name: "skip-orphans", Default: false,
-			Usage: "leave out the dead letters that their flow no longer waits for, such as those of a cancelled flow"},
-		{Name: "yes", Default: false,
-			Usage: "do not ask on a terminal before replaying such dead letters; the warning is printed in any case"},
+		{Name: "run-orphans", Default: false,
+			Usage: "also replay the dead letters that their flow no longer waits for, such as those of a cancelled flow"},
+		{Name: "yes", Default: false, Usage: "do not ask on a terminal about such dead letters; without -run-orphans they stay"},
+		skipOrphansFlag,
 	}, actionFlags),
 	More:   actionNotes,
 	target: targetAPI,
@@ -139,10 +139,9 @@ func (c *call) runAction(done string, rate *int) error {
 	limit := option[int](c, "limit")
 	dry := option[bool](c, "dry-run")
 	yes := option[bool](c, "yes")
-	least, most, skipOrphans := 1, 1, false
+	least, most := 1, 1
 	if rate != nil {
 		least = 0
-		skipOrphans = option[bool](c, "skip-orphans")
 	} else if c.name == "abort" {
 		most = 2
 	}
@@ -168,10 +167,7 @@ func (c *call) runAction(done string, rate *int) error {
 		return errors.New("-all cannot be combined with a filter: without -all, the command acts on all matching messages")
 	}
 	query, queryOfOne := ofQueue(queue, filter), ofQueue(queue, nil)
-	if skipOrphans {
-		query.Set("skip_orphans", "true")
-		queryOfOne.Set("skip_orphans", "true")
-	}
+	withOrphans := false
 	if c.given("limit") { // reject 0: the API reads it as "all", which a script that computes a limit never means
 		err = checkRange("limit", limit, 1, 1e9)
 		query.Set("limit", strconv.Itoa(limit))
@@ -201,12 +197,8 @@ func (c *call) runAction(done string, rate *int) error {
 			}
 		}
 		var leftOut orphanCount
-		switch {
-		case err != nil || n == 0 || rate == nil:
-		case !skipOrphans:
-			err = c.confirmOrphans(api, queue, one, filter, yes || dry)
-		case dry:
-			leftOut, err = api.countOrphans(queue, one, filter)
+		if err == nil && n > 0 && rate != nil {
+			withOrphans, leftOut, err = c.decideOnOrphans(api, queue, one, filter, yes || dry)
 		}
 		switch {
 		case err != nil:
@@ -228,6 +220,10 @@ func (c *call) runAction(done string, rate *int) error {
 	return c.changing(check, func(api *apiClient) (err error) {
 		if !c.given("timeout") {
 			api.timeout = 0
+		}
+		if rate != nil {
+			setOrphanParam(query, withOrphans)
+			setOrphanParam(queryOfOne, withOrphans)
 		}
 		var o actionResult
 		switch {

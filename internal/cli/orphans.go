@@ -73,43 +73,91 @@ func (api *apiClient) countOrphans(queue, one string, filter url.Values) (all or
 	}
 }
 
-// confirmOrphans warns before a replay of orphans. On a terminal the user has to confirm the warning; a script continues.
-func (c *call) confirmOrphans(api *apiClient, queue, one string, filter url.Values, yes bool) error {
-	found, err := api.countOrphans(queue, one, filter)
-	if _, refused := errors.AsType[*apiError](err); refused || errors.Is(err, errNoRoute) { // such as an older release
-		c.note("warning: it is unknown whether this replays dead letters of flows that have ended: %v", err)
-		return c.confirmWarning(yes)
+// skipOrphansFlag is in scripts that also run against an earlier release.
+var skipOrphansFlag = Flag{Name: "skip-orphans", Default: false, unlisted: true}
+
+// orphanChoice is what a replay does with orphans.
+type orphanChoice uint8
+
+const (
+	leaveOrphans orphanChoice = iota
+	askOfOrphans              // they run if the user confirms the warning
+	runOrphans
+)
+
+// chosenForOrphans returns what the options say. unasked is -yes or -dry-run, which must not count as an answer.
+func (c *call) chosenForOrphans(unasked bool) orphanChoice {
+	switch {
+	case option[bool](c, "skip-orphans"):
+		return leaveOrphans
+	case option[bool](c, "run-orphans"):
+		return runOrphans
+	case !unasked && isTerminal(c.in) && isTerminal(c.errs):
+		return askOfOrphans
 	}
-	if err != nil || found.Orphans+found.Unknown == 0 {
-		return err
-	}
-	c.noteOrphans(found)
-	return c.confirmWarning(yes)
+	return leaveOrphans
 }
 
-// noteOrphans prints the warnings about the orphans in a replay, if there are any.
-func (c *call) noteOrphans(found orphanCount) {
-	if found.Orphans > 0 {
-		var names []string
-		for _, f := range found.Flows {
-			names = append(names, quoteName(f.ID)+" ("+describeOrphan(f.Reason)+")")
-		}
-		if len(names) == maxNamedFlows {
-			names = append(names, "and possibly more")
-		}
-		c.note("warning: This includes %s that no flow waits for any more: %s.", counted(found.Orphans, "dead letter"),
-			strings.Join(names, ", "))
-		c.note("warning: Such a step runs as a plain job, even if its flow has been undone. -skip-orphans leaves it out.")
-		if slices.ContainsFunc(found.Flows, func(f orphanFlow) bool { return f.Reason == "retryable" }) {
-			c.note("warning: A replay does not continue a failed flow. Retry the flow instead, which replays its dead letters.")
-		}
+// runs reports whether a confirmed replay runs orphans. Without a warning, the user has not been asked about them.
+func (o orphanChoice) runs(found orphanCount) bool {
+	return o == runOrphans || o == askOfOrphans && found.Orphans+found.Unknown > 0
+}
+
+// setOrphanParam also says when not to run orphans, since an earlier release would.
+func setOrphanParam(query url.Values, run bool) {
+	if run {
+		query.Set("run_orphans", "true")
+	} else {
+		query.Set("skip_orphans", "true")
 	}
-	if found.Unknown > 0 {
+}
+
+// decideOnOrphans reports the orphans of a replay, and asks about them on a terminal. It returns whether they run, or else their count.
+func (c *call) decideOnOrphans(api *apiClient, queue, one string, filter url.Values, unasked bool) (run bool, left orphanCount, _ error) {
+	choice := c.chosenForOrphans(unasked)
+	found, err := api.countOrphans(queue, one, filter)
+	if _, refused := errors.AsType[*apiError](err); refused || errors.Is(err, errNoRoute) { // the replay checks for itself
+		return choice == runOrphans, orphanCount{}, nil
+	}
+	if err != nil {
+		return false, orphanCount{}, err
+	}
+	c.noteOrphans(found, choice)
+	if !choice.runs(found) {
+		return false, found, nil
+	}
+	return true, orphanCount{}, c.confirmWarning(choice != askOfOrphans)
+}
+
+// noteOrphans says what becomes of the orphans in a replay, if there are any.
+func (c *call) noteOrphans(found orphanCount, choice orphanChoice) {
+	var names []string
+	for _, f := range found.Flows {
+		names = append(names, quoteName(f.ID)+" ("+describeOrphan(f.Reason)+")")
+	}
+	if len(names) == maxNamedFlows {
+		names = append(names, "and possibly more")
+	}
+	orphans := counted(found.Orphans, "dead letter") + " that no flow waits for any more: " + strings.Join(names, ", ")
+	switch {
+	case found.Orphans == 0:
+	case choice == leaveOrphans:
+		c.note("this leaves out %s; -run-orphans runs such a step as a plain job", orphans)
+	default:
+		c.note("warning: This includes %s. Such a step runs as a plain job, even if its flow has been undone.", orphans)
+	}
+	if found.Orphans > 0 && choice == askOfOrphans {
+		c.note("to replay only the others, pass -yes")
+	}
+	if slices.ContainsFunc(found.Flows, func(f orphanFlow) bool { return f.Reason == "retryable" }) {
+		c.note("a replay does not continue a failed flow; retry-flow does, and replays its dead letters")
+	}
+	if found.Unknown > 0 && choice != leaveOrphans {
 		c.note("warning: This includes %s of flows that cannot be read now, and may have ended.", counted(found.Unknown, "dead letter"))
 	}
 }
 
-// orphansLeftOut returns the part of a replay's report that is about -skip-orphans.
+// orphansLeftOut returns the part of a replay's report that is about orphans.
 func orphansLeftOut(n int) string {
 	if n == 0 {
 		return ""

@@ -1,7 +1,7 @@
 package cli
 
-// Goal: the CLI marks the dead letters of a cancelled flow, warns before each way of replaying them, and can leave them out; and it says
-// why a step does not move.
+// Goal: the CLI marks the dead letters of a cancelled flow, and leaves them out of each way of replaying them, unless told otherwise;
+// and it says why a step does not move.
 
 import (
 	"context"
@@ -56,19 +56,19 @@ func TestOrphansAndStalledSteps(t *testing.T) {
 			return out, errs
 		}
 		for _, args := range []string{"-all", "-seq 1", "-kind charge"} {
-			_, errs := replay(args + " -dry-run")
+			_, errs := replay(args + " -dry-run -run-orphans")
 			require.Contains(t, errs, warning, args)
 		}
-		_, errs := replay("-id held/charge -dry-run")
+		_, errs := replay("-id held/charge -dry-run -run-orphans")
 		require.NotContains(t, errs, "warning")
 		for _, c := range [][2]string{
 			{"-all -dry-run", "1 message would be replayed"}, {"-seq 1", "0 messages replayed"}, {"-all", "1 message replayed"},
 		} {
-			out, errs := replay(c[0] + " -skip-orphans")
+			out, errs := replay(c[0])
 			require.Equal(t, c[1]+", 1 orphan left out\n", out)
 			require.NotContains(t, errs, "warning")
 		}
-		out, errs := replay("-all")
+		out, errs := replay("-all -run-orphans")
 		require.Equal(t, "1 message replayed\n", out)
 		require.Contains(t, errs, warning)
 	})

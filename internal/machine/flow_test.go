@@ -223,7 +223,8 @@ func TestADeadLetterCountsOnlyForItsRun(t *testing.T) {
 func TestAnEvictedStepEndsItsFlow(t *testing.T) {
 	w, q := newStepWorld(t, model.Settings{MaxMessages: 1, Overflow: model.DropHead})
 	require.NoError(t, w.add(model.FlowAddition{Flow: "f", Close: true, Steps: stepsOf("a", "b", "c:a")}, q, model.Message{}))
-	w.rest()
+	w.attach(q[0], 1)
+	require.Equal(t, []string{"f/b"}, w.ackAll(""))
 	require.Equal(t, model.FlowFailed, w.flow("f").State, "there is no dead letter to wait for")
 	require.Equal(t, model.ReasonMaxLength, w.steps("f", model.StepQuery{})["a"].Text)
 	w.requireForgotten()

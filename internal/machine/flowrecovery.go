@@ -237,6 +237,10 @@ func (m *Machine) restoreStep(q *Queue, n *flowgraph.Event, out []Effect) []Effe
 	in.Priority = q.priorityFor(j.Level)
 	q.flows.Relink(q.NextSeq, n.Flow, n.Step, 0, true)
 	q.flows.Restored(n, model.LossNone)
+	if q.rules.replayEvictsNothing() { // a saved job cannot wait for room, so it takes the queue above its limit
+		q.insertStep(&in)
+		return out
+	}
 	return m.admitStep(q, &in, out)
 }
 

@@ -73,7 +73,7 @@ func TestFlowRecoverySimulation(t *testing.T) {
 // With this seed a dead letter returns to a dead-letter queue in which it has died, and is purged there during a Replay.
 func TestTheLossOfAReturnedLetterIsFenced(t *testing.T) {
 	seen := map[string]int{}
-	simulateRecovery(t, 774, seen)
+	simulateRecovery(t, 882, seen)
 	require.Positive(t, seen["fenced"])
 }
 

@@ -19,9 +19,14 @@ const flowStep = 1024
 // agenda lists the queues whose flows have work to do, and perhaps some idle ones. It is not part of the state.
 type agenda []*Queue
 
+// flowRules implements flowgraph.Rules.
+type flowRules struct{ q *Queue }
+
+func (f flowRules) CancelsOnlyDependents() bool { return f.q.rules.cancelsOnlyDependents() }
+
 func (q *Queue) flowState() *flowgraph.State {
 	if q.flows == nil {
-		q.flows = &flowgraph.State{Results: flowResults{q}}
+		q.flows = &flowgraph.State{Results: flowResults{q}, Rules: flowRules{q}}
 		q.flows.SkipBatches(q.NextSeq / revivalGap * revivalGap) // the commands that a revival has lost may have sent batches
 	}
 	return q.flows

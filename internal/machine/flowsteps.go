@@ -99,16 +99,21 @@ func (m *Machine) takeStep(q *Queue, n *flowgraph.Event, out []Effect) []Effect 
 
 // admitStep inserts a released or restored step that is linked to its flow, and evicts other messages if the overflow policy says so.
 func (m *Machine) admitStep(q *Queue, in *incoming, out []Effect) []Effect {
-	if j := in.known.journal; j.Journal != "" && j.Started() {
-		q.makeJournals().MarkDurable()
-	}
 	before, _ := q.Length()
-	q.stepArrived()
-	number := q.insert(in, fromFlow)
+	number := q.insertStep(in)
 	if q.Def.Evicts() {
 		out = m.evict(q, before, number, m.advance(q, out))
 	}
 	return out
+}
+
+// insertStep is admitStep without the eviction. It returns the number of the message.
+func (q *Queue) insertStep(in *incoming) uint64 {
+	if j := in.known.journal; j.Journal != "" && j.Started() {
+		q.makeJournals().MarkDurable()
+	}
+	q.stepArrived()
+	return q.insert(in, fromFlow)
 }
 
 // stepLetter identifies the step of a dead letter. It is the zero value for any other message.

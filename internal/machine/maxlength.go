@@ -70,6 +70,9 @@ func (m *Machine) acceptLimited(q *Queue, in *incoming, from origin, out []Effec
 		return 0, q.groupRefusal(in), out
 	}
 	counted := q.counted(in)
+	if q.replayWouldEvict(in, from) {
+		return 0, Refusal{Queue: q.Def.ID, Why: RefusedFull, Size: size}, out
+	}
 	if q.deadLettersRefused() && from != fromFlow && !q.fits(counted) && !q.isDuplicate(in) {
 		if from == fromPublish {
 			no = Refusal{Queue: q.Def.ID, Why: RefusedFull, Size: size, Turn: turnDeadLettered}
@@ -102,6 +105,20 @@ func (m *Machine) acceptLimited(q *Queue, in *incoming, from origin, out []Effec
 		kept, out = m.admit(q, in, from, out)
 	}
 	return kept, no, out
+}
+
+// replayWouldEvict reports whether a dead letter must stay where it is, because its replay, or the retry of its flow, would cost a message
+// its place: another one, or the dead letter itself. Unlike a publisher, it can wait for room without holding anyone up.
+func (q *Queue) replayWouldEvict(in *incoming, from origin) bool {
+	if !from.isReplay() && from != fromFlow || !q.rules.replayEvictsNothing() {
+		return false
+	}
+	evicts := q.Def.Evicts() || from.isReplay() && q.deadLettersRefused()
+	if !evicts || q.fits(q.counted(in)) || q.isDuplicate(in) {
+		return false
+	}
+	messages, _ := q.Length()
+	return messages > 0 || q.Def.StrictLimits // other limits spare the last message, whatever its size
 }
 
 // acceptsDeadLetter reports whether the dead letter in fits, if lessMessages and lessBytes leave the queue in the same step. An

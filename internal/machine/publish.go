@@ -103,9 +103,9 @@ const (
 	fromSchedule                 // the run of a schedule in another log; it is never blocked
 	fromQueue                    // a dead letter; only a queue without any room refuses it
 	fromCopy                     // like fromQueue, but from another log and without a receipt
-	fromReplay                   // like fromQueue, but a duplicate refuses it too, see hasDuplicate
+	fromReplay                   // like fromQueue, but it evicts nothing, and a duplicate refuses it too, see hasDuplicate
 	fromReplayCopy               // like fromReplay, but from another log and without a receipt
-	fromFlow                     // a step that is released or retried; nothing refuses it, because its flow was confirmed
+	fromFlow                     // a released or retried step; only replayWouldEvict refuses it, because its flow was confirmed
 	fromChecked                  // all its queues have been checked for room, or Repair has found it
 )
 

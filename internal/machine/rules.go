@@ -81,6 +81,8 @@ const (
 	// RulesSafeDefaults adds:
 	//
 	//   - A message expires on time in a backoff too (messagettl.go).
+	//   - A replayed or retried job makes its queue evict nothing (maxlength.go, flowrecovery.go).
+	//   - A step that is lost cancels only the steps that depend on it, if its flow waits for replays (flowgraph/dependents.go).
 	RulesSafeDefaults
 
 	// RulesLatest is the highest version that this release knows.
@@ -308,6 +310,12 @@ func (r Rules) letsJobsRest(shared bool) bool {
 func (r Rules) recordsInterruptions(shared bool) bool {
 	return r >= RulesAlone && (!shared || r >= RulesOutages)
 }
+
+// replayEvictsNothing reports whether a replayed or retried job never makes its queue evict a message.
+func (r Rules) replayEvictsNothing() bool { return r >= RulesSafeDefaults }
+
+// cancelsOnlyDependents reports whether a flow that waits for replays goes on without a lost step, and the steps that depend on it.
+func (r Rules) cancelsOnlyDependents() bool { return r >= RulesSafeDefaults }
 
 // needsLayout reports whether a snapshot must name the version, which plainLayout cannot.
 func (r Rules) needsLayout() bool { return r != RulesFirst }

@@ -110,9 +110,13 @@ func (t *Transfers) Send(
 	if id.IsDeadLetter() { // otherwise rejected messages would keep the disk full
 		how = commandlog.DurablyEvenIfLow
 	}
-	if !t.hasReceipts() && t.mustNameOrigin(id, queue) {
+	if !t.hasReceipts() && t.mustNameOrigin(id, to, queue) {
+		kind := id.Kind
+		if kind == model.TransferRetry { // without a receipt it waits for room, as a replay does
+			kind = model.TransferReplay
+		}
 		return to.Log.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
-			return message(machine.AppendBareTransfer(dst, at, id.Kind, queue))
+			return message(machine.AppendBareTransfer(dst, at, kind, queue))
 		})
 	}
 	if !t.hasReceipts() {
@@ -151,11 +155,14 @@ func (t *Transfers) hasReceipts() bool {
 
 // mustNameOrigin reports whether a queue would mistake a transfer that comes as an ordinary publish. The due message of a delayed exchange
 // looks like a new message, and a replayed message like a dead letter.
-func (t *Transfers) mustNameOrigin(id model.TransferID, queue model.QueueID) bool {
+func (t *Transfers) mustNameOrigin(id model.TransferID, to *Replica, queue model.QueueID) bool {
 	if id.Kind == model.TransferReplay {
-		return t.env.Mode.Alone()
+		return t.env.Mode.Alone() || to.State.Rules() >= machine.RulesSafeDefaults
 	}
 	def, _ := t.env.Routes.Load().QueueByID(queue)
+	if id.Kind == model.TransferRetry {
+		return def.Evicts() && to.State.Rules() >= machine.RulesSafeDefaults
+	}
 	return id.IsDeadLetter() && def.GroupMaxMessages != 0 && !t.env.Mode.AnyNode()
 }
 

@@ -33,7 +33,7 @@ type Search struct {
 	// DeadLetterQueues is the result of the broker's method of that name.
 	DeadLetterQueues map[string][]string
 
-	Queues []string // none: all
+	Queues []string // nil: all
 	Filter backend.JobFilter
 	// Keep, unless nil, is a further condition. It runs in this process, so all jobs that pass Filter are sent here.
 	Keep     func(*backend.Job) bool
@@ -179,8 +179,18 @@ func (s *Search) add(j *backend.Job) {
 	s.bytes += j.Bytes()
 }
 
+// selectsNothing reports whether a list is empty but not nil. That is decided here, since the encoding of a filter loses the difference.
+func (s *Search) selectsNothing() bool {
+	return slices.ContainsFunc([][]string{s.Queues, s.Filter.States, s.Filter.Args}, func(list []string) bool {
+		return list != nil && len(list) == 0
+	})
+}
+
 // run returns the cursor for the next call, or the zero value at the end.
 func (s *Search) run(ctx context.Context, c cursor) (_ cursor, err error) {
+	if s.selectsNothing() {
+		return cursor{}, nil
+	}
 	if c.Before == (backend.JobPosition{}) {
 		c, err = s.readMessages(ctx, c)
 		if err != nil || c.Queue != "" || s.LiveOnly {

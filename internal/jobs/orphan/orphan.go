@@ -1,5 +1,5 @@
-// Package orphan finds the dead letters of steps that their flow no longer waits for. A replay runs such an orphan as a plain job, for
-// example a charge after the refund of its cancelled order. Broker.Replay can leave orphans out, and the HTTP API marks them.
+// Package orphan finds the dead letters of steps that their flow no longer waits for. Such an orphan would run as a plain job, for
+// example a charge after the refund of its cancelled order. Broker.Replay leaves orphans out, and the HTTP API marks them.
 package orphan
 
 import (

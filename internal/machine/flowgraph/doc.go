@@ -11,6 +11,8 @@
 // After a failure, the queues also report where the dead letters of steps are (letters.go), keep the jobs of cancelled steps
 // (savedjobs.go), and say when their handlers have returned (handlers.go). recovery.go introduces the graph's side of that.
 //
+// A step that is lost, for example to an abort, cancels the steps that depend on it (dependents.go).
+//
 // A step that is not in its queue can have a journal (journals.go), and keeps that queue from being deleted as unused (waiters.go).
 //
 // After a revival the graph asks the queues about all that it waits for, and gives up what is lost (audit.go).

@@ -20,6 +20,7 @@ type recovery struct {
 	incomplete  bool // it was stopped while its submitter was still adding steps
 	stepsFailed bool // it had failed or was cancelled when its callbacks began
 	resuming    bool // the tasks of resume.go are under way
+	reopening   bool // they are in their first pass, and dependents.go applies
 	wish        resumeMode
 	closed      closure
 	fsync       fsyncState
@@ -59,7 +60,10 @@ const (
 	excused    marks = 1 << 8  // it has had its turn and has not succeeded, but the flow does without it
 	queueGone  marks = 1 << 9  // its queue was deleted
 	letterGone marks = 1 << 10 // it has failed because no copy of its job was left
-	allMarks   marks = 1<<11 - 1
+
+	barring      marks = 1 << 11 // the steps that wait for it are cancelled, see dependents.go
+	addedBarring marks = 1 << 12 // a step that it has added, directly or through others, is barring
+	allMarks     marks = 1<<13 - 1
 
 	outcomeShift = 2
 	lossShift    = 4

@@ -208,6 +208,7 @@ func (g *Graph) beginResume(f *flow) {
 	}
 	f.wish = resumeNone
 	f.resumes++
+	f.reopening = g.cancelsOnlyDependents(f)
 	f.unfinished++ // until endResume
 	f.failed = false
 	f.setReason(nil)
@@ -268,24 +269,33 @@ func (g *Graph) reopenNext(f *flow, t *task) bool {
 	s, ok := g.next(&t.at)
 	ok = ok && s.flow == f.number && !f.stopping
 	all := t.kind == taskReopenAll
+	if ok && s.marks.has(barring|addedBarring) {
+		s.marks &^= barring | addedBarring
+		btree.ReplaceOrInsert(g.steps, s)
+	}
 	switch {
 	case !ok || f.IsCallback(s.key):
 	case s.state == model.StepDead && all:
 		g.replay(f, s)
 	case s.state <= model.StepDone, s.marks.has(excused):
 	case all || s.state != model.StepFailed || s.marks.outcome() == model.StepRunFinished:
-		wasComplete := s.complete()
-		g.holdAgain(f, &s, 1)
-		btree.ReplaceOrInsert(g.edges, guardOf(&s))
-		if wasComplete {
-			g.uncomplete(f, &s)
-		}
+		g.reopen(f, &s)
 	}
 	if ok && t.at.flow == f.number {
 		return true
 	}
 	g.addTask(task{kind: taskAwaitParents, at: stepID{flow: f.number}})
 	return false
+}
+
+// reopen makes a step that has ended wait behind its guard.
+func (g *Graph) reopen(f *flow, s *step) {
+	wasComplete := s.complete()
+	g.holdAgain(f, s, 1)
+	btree.ReplaceOrInsert(g.edges, guardOf(s))
+	if wasComplete {
+		g.uncomplete(f, s)
+	}
 }
 
 // uncomplete is the reverse of complete, for the parent of s or its flow.
@@ -306,11 +316,22 @@ func (g *Graph) uncomplete(f *flow, s *step) {
 
 // awaitParents starts the second pass once all steps are incomplete again that have reopened descendants.
 func (g *Graph) awaitParents(f *flow) {
-	next := taskRewire
 	if g.hasTask(f, taskUncomplete) {
-		next = taskAwaitParents
+		g.addTask(task{kind: taskAwaitParents, at: stepID{flow: f.number}})
+		return
 	}
-	g.addTask(task{kind: next, at: stepID{flow: f.number}})
+	f.reopening = false
+	if !f.stopping && g.cancelsOnlyDependents(f) { // not later, since the second pass may cancel steps, which are no blockers
+		g.recheckFailure(f)
+	}
+	g.addTask(task{kind: taskRewire, at: stepID{flow: f.number}})
+}
+
+// recheckFailure derives from the blockers whether f has failed, since a step may have failed and been reopened during the resume.
+func (g *Graph) recheckFailure(f *flow) {
+	f.failed = f.blockers > 0
+	f.setReason(nil)
+	g.blameBlocker(f)
 }
 
 // rewireNext is the second pass for the first step at or after at. It returns how many dependencies it has looked at, and whether more
@@ -357,9 +378,9 @@ func (g *Graph) endResume(f *flow) {
 	if f.stopping {
 		return
 	}
-	f.failed = f.blockers > 0 // a step may have failed and been reopened meanwhile
-	f.setReason(nil)
-	g.blameBlocker(f)
+	if !g.cancelsOnlyDependents(f) {
+		g.recheckFailure(f)
+	}
 	if f.incomplete {
 		f.incomplete = false
 		f.phase = flowOpen

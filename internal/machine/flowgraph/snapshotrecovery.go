@@ -17,7 +17,7 @@ import (
 //	                saved     number, ref, part, size, level, ttl, ready at, group, retry, progress, label
 //	                handlers  consumer, tag, flow, step, number
 //	each flow       timeout, OnFailure, recoverable; if that is set: deadline, resumes, expired, incomplete, steps failed, resuming, wish,
-//	                closed, fsync, holders, cause; unless that is 0: step, note, loss
+//	                closed, fsync, holders, cause; unless that is 0: step, note, loss. resuming is 2 while the flow is reopening.
 //	each step       marks
 //	each held step  whether a message follows
 //	after tasks     kept      like held
@@ -89,7 +89,7 @@ func (f *flow) appendRecovery(dst []byte) []byte {
 		return dst
 	}
 	dst = appendNumbers(wire.AppendVarint(dst, int64(f.deadline)), uint64(f.resumes), bit(f.expired), bit(f.incomplete))
-	dst = append(appendNumbers(dst, bit(f.stepsFailed), bit(f.resuming)), byte(f.wish), byte(f.closed), byte(f.fsync))
+	dst = append(appendNumbers(dst, bit(f.stepsFailed), bit(f.resuming)+bit(f.reopening)), byte(f.wish), byte(f.closed), byte(f.fsync))
 	dst = model.AppendTargets(dst, f.holders)
 	if f.reason == nil {
 		return append(dst, byte(model.CauseNone))
@@ -106,14 +106,20 @@ func (f *flow) decodeRecovery(r *wire.Reader) {
 	}
 	f.recovery = recovery{
 		recoverable: true, deadline: model.Instant(r.Varint()), resumes: model.DecodeUint32(r), expired: r.Bool(), incomplete: r.Bool(),
-		stepsFailed: r.Bool(), resuming: r.Bool(), wish: resumeMode(r.Byte()), closed: closure(r.Byte()), fsync: fsyncState(r.Byte()),
-		holders: model.DecodeTargets(r),
+		stepsFailed: r.Bool(),
 	}
+	resuming := r.Byte()
+	f.resuming = resuming > 0
+	f.reopening = resuming == 2
+	f.wish = resumeMode(r.Byte())
+	f.closed = closure(r.Byte())
+	f.fsync = fsyncState(r.Byte())
+	f.holders = model.DecodeTargets(r)
 	cause := model.FlowCause(r.Byte())
 	if cause != model.CauseNone {
 		f.reason = &model.FlowReason{Cause: cause, Step: r.String(), Note: r.String(), Loss: model.LetterLoss(r.Byte())}
 	}
-	if f.wish > resumeAll || f.closed > closedByLimit || f.fsync > fsyncConfirmed || cause > model.CauseAbandoned {
+	if resuming > 2 || f.wish > resumeAll || f.closed > closedByLimit || f.fsync > fsyncConfirmed || cause > model.CauseAbandoned {
 		r.Fail()
 	}
 }

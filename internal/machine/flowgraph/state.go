@@ -14,6 +14,7 @@ import (
 // of steps.
 type State struct {
 	Results Results // set by its queue
+	Rules   Rules   // likewise
 
 	graph     *Graph    // only in ParkingQueue
 	links     links     // only in the other queues

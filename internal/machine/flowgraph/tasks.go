@@ -131,8 +131,13 @@ func (g *Graph) removeEdge(f *flow, from stepID, inner bool) bool {
 		btree.ReplaceOrInsert(g.held, h)
 		return true
 	}
-	btree.Delete(g.held, h)
 	s, _ := g.step(f, e.to)
+	if f.resuming && !f.reopening && g.cancelsOnlyDependents(f) { // it may lack the edges from steps that were reopened
+		btree.ReplaceOrInsert(g.held, h)
+		g.rewire(f, s)
+		return true
+	}
+	btree.Delete(g.held, h)
 	g.release(f, s, h.StepMessage)
 	return true
 }

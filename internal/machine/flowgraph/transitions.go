@@ -23,6 +23,11 @@ func (g *Graph) setState(f *flow, s *step, state model.StepState) {
 // release sends the message of a step to its queue. If the message can no longer go there, the outbox ends the step.
 func (g *Graph) release(f *flow, s step, message StepMessage) {
 	switch {
+	case f.reopening && s.mayAskForResults(f) && !f.IsCallback(s.key):
+		g.holdForRewire(&s, message)
+	case g.isBarred(f, &s):
+		s.marks |= barring
+		g.endUnreleased(f, s, message, model.StepCancelled)
 	case message.exists():
 		g.setState(f, &s, model.StepReleased)
 		keep := s.key == model.KeyOnEnd && f.keepsJobs()
@@ -41,11 +46,16 @@ func (g *Graph) releaseHeld(f *flow, s step) {
 	g.release(f, s, h.StepMessage)
 }
 
-// unhold ends a waiting step without releasing it, and frees its message unless the flow keeps it.
+// unhold ends a waiting step without releasing it.
 func (g *Graph) unhold(f *flow, s step, state model.StepState) {
 	h, _ := btree.Delete(g.held, heldStep{stepID: s.stepID})
-	if !g.keep(f, &s, h.StepMessage) {
-		g.free(s.stepID, h.StepMessage)
+	g.endUnreleased(f, s, h.StepMessage, state)
+}
+
+// endUnreleased ends a waiting step that is not in held, and frees its message unless the flow keeps it.
+func (g *Graph) endUnreleased(f *flow, s step, message StepMessage, state model.StepState) {
+	if !g.keep(f, &s, message) {
+		g.free(s.stepID, message)
 	}
 	if s.marks.has(skipped) {
 		state = model.StepSkipped
@@ -144,8 +154,13 @@ func (g *Graph) end(f *flow, s step, state model.StepState, text string) {
 	keeps := text == "" && wasDead && (state == model.StepFailed || state == model.StepSkipped) ||
 		s.marks.outcome() == model.StepRunFinished
 	unsuccessful := state == model.StepFailed || state == model.StepCancelled
-	if unsuccessful && s.optional() && (state == model.StepFailed || !f.stopping) {
+	barred := s.marks.has(barring) // it has not had its turn, so its own policy does not apply
+	if unsuccessful && !barred && s.optional() && (state == model.StepFailed || !f.stopping) {
 		s.marks |= excused
+	}
+	bars := unsuccessful && g.barsDependents(f, &s)
+	if bars {
+		s.marks |= barring
 	}
 	g.setState(f, &s, state)
 	if !keeps {
@@ -160,7 +175,7 @@ func (g *Graph) end(f *flow, s step, state model.StepState, text string) {
 		if f.recoverable && f.reason == nil {
 			g.blame(f, &s)
 		}
-		if s.marks.policy().Or(f.Policy) != model.FlowContinues {
+		if !barred && !bars && s.marks.policy().Or(f.Policy) != model.FlowContinues {
 			g.stop(f)
 		}
 	}
@@ -171,6 +186,10 @@ func (g *Graph) end(f *flow, s step, state model.StepState, text string) {
 		g.complete(f, &s)
 	}
 	g.review(f, s)
+	if bars && f.reopening { // it fails again in the second pass
+		s.marks &^= barring
+		g.reopen(f, &s)
+	}
 }
 
 // complete passes the completion of s on to the steps that wait for s, and to its parent or its flow.
@@ -184,6 +203,9 @@ func (g *Graph) complete(f *flow, s *step) {
 		return
 	}
 	parent.open--
+	if s.marks.has(barring|addedBarring) && !f.reopening {
+		parent.marks |= addedBarring
+	}
 	btree.ReplaceOrInsert(g.steps, parent)
 	if parent.complete() {
 		g.noteComplete(f, &parent)

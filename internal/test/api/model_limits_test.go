@@ -81,7 +81,7 @@ func (q *refQueue) tooLarge(m *refMessage) bool { return q.exceeds(1, int64(len(
 // takesAgain reports whether a queue has room for a message that died in it.
 func (q *refQueue) takesAgain(m *refMessage) bool {
 	n, _ := q.length()
-	return n == 0 || q.evicts() && !q.tooLarge(m) || !q.evicts() && q.fits(m)
+	return n == 0 || q.fits(m)
 }
 
 // errorWithoutQueue returns the outcome of publishing a message that reaches no queue.

@@ -370,7 +370,7 @@ func (r *reference) replay(q *refQueue, limit int, ids []string) (done bourse.Re
 		if limit > 0 && done.Moved == limit {
 			return done
 		}
-		if s.delivery != nil || len(ids) > 0 && !slices.Contains(ids, s.m.ID) {
+		if s.delivery != nil || ids != nil && !slices.Contains(ids, s.m.ID) {
 			continue
 		}
 		missing = slices.DeleteFunc(missing, func(id string) bool { return id == s.m.ID })
@@ -479,7 +479,7 @@ func (s *sequence) amend() {
 		s.same(err, s.ref.change(q, l.Seq, edit), "edit %+v", l)
 	case 4:
 		limit := rapid.IntRange(0, 3).Draw(s.t, "limit")
-		ids := one(s.t, "ids", [][]string{nil, nil, nil, {"x"}, {"x", "y", "z"}})
+		ids := one(s.t, "ids", [][]string{nil, nil, nil, {}, {"x"}, {"x", "y", "z"}})
 		got, err := s.b.Replay(ctx, name, bourse.ReplayOptions{Limit: limit, IDs: ids})
 		require.NoError(s.t, err)
 		require.Len(s.t, got.Failures, got.Failed)

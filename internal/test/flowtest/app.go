@@ -116,7 +116,8 @@ func (r *Run) replayAll(ctx context.Context, b *bourse.Broker) {
 		if parked, err := b.QueueStatsContext(ctx, bourse.ParkingQueue); err == nil && parked.Ready > 0 {
 			r.retryFirst(ctx, b)
 			unattended := func(m *bourse.Browsed) bool { return !r.attend(ctx, b, m) }
-			_, _ = b.Replay(ctx, bourse.ParkingQueue, bourse.ReplayOptions{Filter: unattended}) // the next round repeats it
+			all := bourse.ReplayOptions{Filter: unattended, RunOrphans: true}
+			_, _ = b.Replay(ctx, bourse.ParkingQueue, all) // the next round repeats it
 		}
 		return false
 	})

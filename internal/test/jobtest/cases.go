@@ -73,6 +73,11 @@ var cases = []func(*callers){
 	attentionForDeadCompensation,
 	attentionForDeadCallback,
 
+	// flowlosses.go
+	lostStepCancelsOnlyDependents,
+	lostAddedStepCancelsFanIn,
+	abortedJobSparesItsBatch,
+
 	// floworphans.go
 	replaySkipsOrphans,
 
@@ -228,6 +233,12 @@ var cases = []func(*callers){
 	reconcileKeepsLiveBindings,
 	concurrentReconcilesAgree,
 
+	// replaylimits.go
+	replayEvictsNothing,
+	editEvictsNothing,
+	retryEvictsNothing,
+	retryFromMemoryEvictsNothing,
+
 	// reschedule.go
 	rescheduleBothWays,
 	rescheduleRefusals,
@@ -256,6 +267,9 @@ var cases = []func(*callers){
 	// schedules.go
 	pausedScheduleRunsByHand,
 	scheduleWaitsForItsJob,
+
+	// selections.go
+	emptySelections,
 
 	// shards.go
 	keepsOrder,

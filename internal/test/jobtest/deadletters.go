@@ -74,7 +74,7 @@ func deadLetterByKeyIsFoundEverywhere(c *callers) {
 	require.NoError(c, c.next().Publish(c.ctx, bourse.Message{Exchange: c.x, RoutingKey: c.r, ID: dead}))
 	require.NoError(c, c.get(c.q).Reject("no"))
 	c.awaitStats(c.r, func(s bourse.QueueStats) bool { return s.Ready == 2 })
-	for _, queues := range [][]string{{}, {c.q}, {c.r}, {c.q, c.r}} {
+	for _, queues := range [][]string{nil, {c.q}, {c.r}, {c.q, c.r}} {
 		q := bourse.JobQuery{Queues: queues, ID: dead, States: []bourse.JobState{bourse.JobDead}}
 		require.Equal(c, []string{dead}, c.search(q), queues)
 		q.States = []bourse.JobState{bourse.JobWaiting}

@@ -42,15 +42,17 @@ func replaySkipsOrphans(c *callers) {
 	require.NoError(c, c.get(c.q).Reject(""))
 	c.ready(c.x, 7)
 
-	one := bourse.ReplayOptions{SkipOrphans: true, Only: c.find(c.x, prefix+"cancelled/charge").Locator}
-	done, err := c.next().Replay(c.ctx, c.x, one)
-	require.NoError(c, err)
-	require.Equal(c, bourse.Replayed{Orphans: 1}, done)
-	done, err = c.next().Replay(c.ctx, c.x, bourse.ReplayOptions{SkipOrphans: true})
+	named := prefix + "cancelled/charge"
+	for _, one := range []bourse.ReplayOptions{{Only: c.find(c.x, named).Locator}, {IDs: []string{named}}} {
+		done, err := c.next().Replay(c.ctx, c.x, one)
+		require.NoError(c, err)
+		require.Equal(c, bourse.Replayed{Orphans: 1}, done)
+	}
+	done, err := c.next().Replay(c.ctx, c.x, bourse.ReplayOptions{})
 	require.NoError(c, err)
 	require.Equal(c, bourse.Replayed{Moved: 2, Orphans: 5}, done)
 	f.awaitCounts(flow.Counts{Total: 1, Active: 1})
-	done, err = c.next().Replay(c.ctx, c.x, bourse.ReplayOptions{})
+	done, err = c.next().Replay(c.ctx, c.x, bourse.ReplayOptions{RunOrphans: true})
 	require.NoError(c, err)
 	require.Equal(c, bourse.Replayed{Moved: 5}, done)
 }

@@ -390,8 +390,8 @@ func returningLetter(c *callers) {
 	require.NoError(c, f.take(c.x, "charge").Reject(""))
 	parked := f.awaitLetter(bourse.ParkingQueue, "charge")
 	require.Equal(c, []string{c.q, bourse.ReasonOrphan}, []string{parked.Deaths[0].Queue, parked.Deaths[0].Reason})
-	_, err := c.next().Replay(c.ctx, bourse.ParkingQueue, bourse.ReplayOptions{Only: parked.Locator})
-	require.NoError(c, errors.Join(err, f.take(c.q, "charge").Ack()), "a Replay still runs it")
+	_, err := c.next().Replay(c.ctx, bourse.ParkingQueue, bourse.ReplayOptions{Only: parked.Locator, RunOrphans: true})
+	require.NoError(c, errors.Join(err, f.take(c.q, "charge").Ack()), "RunOrphans still runs it")
 }
 
 func reasonsWithoutDeath(c *callers) {

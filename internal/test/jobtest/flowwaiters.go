@@ -320,7 +320,7 @@ func deadOnFailureIsNoOrphan(c *callers) {
 	f.kill("a")
 	f.kill(flow.OnFailure)
 	require.Equal(c, flow.AttentionCompensation, f.wait().Attention)
-	done, err := c.next().Replay(c.ctx, c.x, bourse.ReplayOptions{SkipOrphans: true})
+	done, err := c.next().Replay(c.ctx, c.x, bourse.ReplayOptions{})
 	require.NoError(c, err)
 	require.Equal(c, bourse.Replayed{Moved: 1, Orphans: 1}, done)
 	undo := f.take(c.q, flow.OnFailure)
@@ -340,7 +340,7 @@ func deadCallbackIsNoOrphan(c *callers) {
 		page, err := flow.Steps(c.ctx, c.next(), f.id, flow.StepOptions{Names: []string{flow.OnEnd}})
 		return err == nil && page.Steps[0].State == flow.StepDead
 	}, "the death of OnEnd")
-	done, err := c.next().Replay(c.ctx, c.x, bourse.ReplayOptions{SkipOrphans: true})
+	done, err := c.next().Replay(c.ctx, c.x, bourse.ReplayOptions{})
 	require.NoError(c, err)
 	require.Equal(c, bourse.Replayed{Moved: 1, Orphans: 1}, done)
 	f.take(c.q, flow.OnEnd)
