@@ -437,11 +437,17 @@ func (s *sequence) take() {
 		return
 	}
 	c := s.ref.consumers[n]
-	if limit := rapid.IntRange(0, 3).Draw(s.t, "limit"); limit > 1 && !c.auto { // who acks itself gets more meanwhile
+	// Who acks by itself, or hands a message back, gets more meanwhile.
+	if limit := rapid.IntRange(0, 3).Draw(s.t, "limit"); limit > 1 && !c.auto && !slices.ContainsFunc(c.buffer, s.ref.isStale) {
 		s.takeBatch(n, limit)
 		return
 	}
 	d, err := s.subs[n].Next(&lookContext{Context: ctx})
+	if c.ended == nil && len(c.buffer) > 0 && s.ref.isStale(c.buffer[0]) {
+		require.ErrorIs(s.t, err, context.Canceled, "a message beyond its TTL")
+		s.ref.handBack(c)
+		return
+	}
 	want, wantErr := s.ref.next(n)
 	if wantErr == nil && want == nil {
 		require.Error(s.t, err, "delivery of nothing")
