@@ -132,7 +132,7 @@ func (c *call) importDefinitions(query url.Values, strict, dry, create bool) err
 
 // onNew runs f on a new broker in dir, or in memory if dir is empty.
 func (c *call) onNew(dir string, f func(*apiClient) error) error {
-	b, err := bourse.NewBroker(c.ctx, bourse.Options{Dir: dir, Logger: silent})
+	b, err := bourse.NewBroker(c.ctx, bourse.Options{Dir: dir, InMemory: dir == "", Logger: silent})
 	if err != nil {
 		return err
 	}
