@@ -356,7 +356,7 @@ func ExampleBroker_PublishAtomic() {
 		fmt.Println(q.Name, q.Ready)
 	}
 	// Output:
-	// bourse: publish 2 messages atomically: nothing is stored: message 1: exchange "", key "bill": unroutable
+	// bourse: publish 2 messages atomically: nothing is stored: message 1: exchange "", key "bill": queue "bill": not found
 	// <nil>
 	// bills 1
 	// bourse.parked 0

@@ -84,7 +84,9 @@ func GraceOf(l Listener) time.Duration {
 
 type amqpKey struct{}
 
-// ForAMQP returns a context with which Broker.Subscribe sets AttachOptions.AMQP.
+// ForAMQP returns the context for the calls of an AMQP client. With it Broker.Subscribe sets AttachOptions.AMQP, and a broker in this
+// process drops a message for a missing queue. A remote one refuses that message with ErrNotFound, and the caller must drop it. The message
+// cannot say where it comes from, because a Go program may forward it with all its properties.
 func ForAMQP(ctx context.Context) context.Context { return context.WithValue(ctx, amqpKey{}, true) }
 
 // IsForAMQP reports whether ctx comes from ForAMQP.

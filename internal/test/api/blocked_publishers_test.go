@@ -92,7 +92,7 @@ func TestBlockedPublishersEnd(t *testing.T) {
 	ends := map[string]func(t *testing.T, b *bourse.Broker) (want error){
 		"delete": func(t *testing.T, b *bourse.Broker) error {
 			require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "q"}))
-			return nil // it is routed nowhere
+			return bourse.ErrNotFound // it is routed again
 		},
 		"purge": func(t *testing.T, b *bourse.Broker) error {
 			for range 2 { // two are let in by the first

@@ -473,7 +473,9 @@ func TestSemanticsAutoDeletePublish(t *testing.T) {
 	const n = 2000
 	for range n {
 		require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "e"}))
-		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q"}))
+		if err := b.Publish(ctx, bourse.Message{RoutingKey: "q"}); err != nil {
+			require.ErrorIs(t, err, bourse.ErrNotFound)
+		}
 	}
 	close(stop)
 	both.Wait()
