@@ -6,6 +6,7 @@ package api_test
 // segments. It is closed and reopened, or killed and recovered. A failure prints its seed, which -rapid.seed replays.
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
