@@ -255,6 +255,7 @@ func (d *Delivery) ExtendContext(ctx context.Context, by time.Duration) error {
 }
 
 func (d *Delivery) sendExtension(by time.Duration) error {
+	d.unacked.NoteOwnExtension(by)
 	d.unacked.ExtendCancelledStep(by)
 	return d.unacked.Extend(by)
 }

@@ -172,8 +172,8 @@ type WorkOptions struct {
 	AutoPrefetch bool
 	Priority     int // see SubscribeOptions.Priority
 	// Timeout is how long a handler may run before its context ends; by default, until the ack deadline. Message.Timeout overrides it.
-	// After either timeout the handler has at least a third of Queue.AckDeadline to return. If the ack deadline is too early for that, Work
-	// moves it to one AckDeadline after the timeout.
+	// In each case the handler then has at least a third of Queue.AckDeadline to return. If the delivery would end too early for that, Work
+	// keeps it until one AckDeadline after the end of the context. A deadline that the handler sets with Delivery.Extend is exact.
 	Timeout time.Duration
 	// Grace is how long running handlers may continue when the Work stops, before their contexts are cancelled. The default is 10 s.
 	Grace time.Duration

@@ -309,7 +309,7 @@ func (s *snapshot) brokerProblems(add func(problemJSON)) {
 			add(problemJSON{kind: problemScheduleWaiting, Schedule: f.Name, Text: text})
 		}
 		if !f.Missed.IsZero() {
-			text := fmt.Sprintf("Schedule %q has missed its run of %s. Run it now, and declare it without CatchUpSkip to make up for downtime.",
+			text := fmt.Sprintf("Schedule %q has missed its run of %s. Run it now. Without CatchUpSkip it makes up for downtime.",
 				f.Name, f.Missed.UTC().Format(time.RFC3339))
 			add(problemJSON{kind: problemScheduleMissed, Schedule: f.Name, Text: text})
 		}

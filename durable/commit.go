@@ -147,7 +147,7 @@ func temporary(err error) bool {
 }
 
 // left returns the time until the ack deadline.
-func (q *queue) left() time.Duration { return time.Duration(q.unacked.Deadline() - q.clock.Now()) }
+func (q *queue) left() time.Duration { return time.Duration(q.unacked.LastDeadline() - q.clock.Now()) }
 
 // untilDeadline returns a context that ends with the consumer, or at the present ack deadline.
 func (q *queue) untilDeadline(ctx context.Context) (context.Context, func()) {

@@ -47,6 +47,9 @@ func newExtender(sub *subscription) *extender {
 func (sub *subscription) AutoExtends() bool { return sub.w.AutoExtend }
 
 func (x *extender) begin(ctx *handlerContext, u *Unacked) *extendable {
+	if ctx.timeoutAt.IsZero() {
+		x.sub.returnTimer.expect(u.Deadline())
+	}
 	if !x.auto {
 		return nil
 	}
@@ -152,6 +155,7 @@ func (x *extender) coverTimeout(u *Unacked, ctx *handlerContext) {
 		return
 	}
 	by := left + max(whole, returnTimeout)
+	u.NoteOwnExtension(min(by, model.MaxAckDeadline))
 	switch err := u.Extend(min(by, model.MaxAckDeadline)); {
 	case err == nil && by <= model.MaxAckDeadline, u.Check() != nil:
 		return

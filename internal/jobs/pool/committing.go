@@ -47,6 +47,9 @@ func (h *handlerContext) isCommitting() bool {
 
 // notExtended ends h because an extension has failed, unless the reason may be the handler's own ack.
 func (h *handlerContext) notExtended() {
+	if h.returnTime.granted() != 0 {
+		return // h has not relied on that extension
+	}
 	h.mu.Lock()
 	phase := h.commit
 	if phase == committing {

@@ -38,6 +38,7 @@
 //   - runningcopy.go: not starting a job that is still running
 //   - unacked.go: ack, nack, reject and extend for one delivery
 //   - autoextend.go, committing.go: extending ack deadlines while handlers run; while they wait for AckAndPublish
+//   - returntime.go: the time to return for a handler without a timeout
 //   - many.go: what package collect needs for the calls of Kind.HandleMany
 //   - suspend.go: ending a delivery by suspending its durable job
 //   - unknownkind.go: backoff and hand-over for jobs that this process cannot run

@@ -27,7 +27,8 @@ type handlerContext struct {
 	runner     *runner       // likewise; nil unless h is the outermost context of a job
 	index      int           // in Work.running; guarded by Work.mu
 
-	attempt atomic.Pointer[attemptNotes]
+	attempt    atomic.Pointer[attemptNotes]
+	returnTime returnTime
 
 	once sync.Once
 	ctx  context.Context // the real context; written by once

@@ -37,7 +37,7 @@ func (hw *hangWatch) hungAt(w *Work) (at model.Instant) {
 		if ctx == nil {
 			continue
 		}
-		ackDeadline := ctx.unacked.Deadline() - w.Clock.Skew()
+		ackDeadline := ctx.unacked.LastDeadline() - w.Clock.Skew()
 		r.with(ctx, func(n *runNotes) {
 			if n.reported {
 				stuck++

@@ -18,6 +18,7 @@ type subscription struct {
 	name         string // of the queue as the caller gave it, even for a shard
 	share        *share
 	extender     *extender
+	returnTimer  *returnTimer
 	times        *meter.Stopwatch // handler durations
 	keepsHistory bool             // when it began
 	allCredits   [2]*credit       // for the queue and for its overlay; nil without a pool
@@ -43,6 +44,7 @@ func (w *Work) newSubscription(ctx context.Context, name, queue string, s *share
 		return nil, err
 	}
 	sub.extender = newExtender(sub)
+	sub.returnTimer = newReturnTimer(sub)
 	sub.times = w.HandlerTimes(sub.Info.Queue.ID)
 	sub.keepsHistory = sub.Info.Queue.KeepsHistory()
 	return sub, nil

@@ -360,6 +360,7 @@ func closeAll(subs []*subscription) error {
 			<-sub.stop()
 			errs[i] = sub.Consumer.Close()
 			sub.extender.close()
+			sub.returnTimer.close()
 		})
 	}
 	closing.Wait()

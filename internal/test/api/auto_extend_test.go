@@ -191,7 +191,7 @@ func TestAutoExtendIsCheap(t *testing.T) {
 	}
 	timers, records := run(t, false)
 	more, same := run(t, true)
-	require.Equal(t, timers+1, more, "one timer extends all, and without AutoExtend there is none")
+	require.Equal(t, timers, more, "one timer extends all, in place of the one for the time to return")
 	require.Equal(t, records, same)
 }
 

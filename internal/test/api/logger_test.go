@@ -219,7 +219,8 @@ func TestIdleScheduleIsLogged(t *testing.T) {
 	require.NoError(t, b.Close())
 	for limit := clock.Now().Add(5*time.Hour + 2*time.Minute); brokertest.Step(clock, limit); {
 	}
-	b = open(t, opts, bourse.Schedule{Name: "right", Every: time.Hour, CatchUp: bourse.CatchUpSkip, Message: bourse.Message{RoutingKey: "mail"}})
+	b = open(t, opts,
+		bourse.Schedule{Name: "right", Every: time.Hour, CatchUp: bourse.CatchUpSkip, Message: bourse.Message{RoutingKey: "mail"}})
 	barrier(t, b, clock)
 	require.Equal(t, []string{`level=WARN msg="a schedule was late, and skips its missed runs" schedule=right count=5`}, l.flushed(t, b))
 }

@@ -493,7 +493,7 @@ func TestSemanticsUpdateScheduleThatIsDue(t *testing.T) {
 				b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})
 				require.NoError(t, err)
 				require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "full", MaxMessages: 1}, bourse.Queue{Name: "q"},
-					bourse.Schedule{Name: "s", Every: time.Minute, CatchUp: bourse.CatchUpSkip, Message: bourse.Message{RoutingKey: "full"}}))
+					bourse.Schedule{Name: "s", Every: time.Minute, Message: bourse.Message{RoutingKey: "full"}}))
 				start := time.Now()
 				<-time.After(4*time.Minute + 30*time.Second)
 				require.EqualValues(t, 1, schedule(t, b, "s").Fired)
