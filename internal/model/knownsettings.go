@@ -10,6 +10,8 @@ import (
 type Known struct {
 	Through engine.Feature // it knows the settings without a Tag that came with this feature or before
 	Tags    []uint64
+
+	SkipsByDefault bool // it sends CatchUpSkip for a schedule without a policy too
 }
 
 var featuresByAge = engine.Features()

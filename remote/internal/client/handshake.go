@@ -72,7 +72,7 @@ func (c *Client) hello(needsReady, resume bool) protocol.Hello {
 		h.Name = token.Subject
 		h.Key = token.Key
 	}
-	h.Features = append(h.Features, protocol.FeaturePieces, protocol.JournalValue.Name)
+	h.Features = append(h.Features, protocol.FeaturePieces, protocol.JournalValue.Name, protocol.NeedSafeDefaults.Name)
 	h.Attempt = c.hellos.Add(1)
 	h.Host, _ = os.Hostname()
 	if len(os.Args) > 0 {

@@ -27,7 +27,7 @@ func SettingFeatures() []string {
 
 // KnownSettings returns the settings of this release that a peer has announced.
 func KnownSettings(features []string) model.Known {
-	known := model.Known{Through: engine.FeatureAMQP}
+	known := model.Known{Through: engine.FeatureAMQP, SkipsByDefault: !slices.Contains(features, NeedSafeDefaults.Name)}
 	if slices.Contains(features, featureUntaggedSettings) {
 		known.Through = engine.FeatureTenants
 	}

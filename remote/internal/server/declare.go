@@ -22,7 +22,7 @@ func init() {
 			if err != nil {
 				return err
 			}
-			return c.backend.Declare(ctx, ds)
+			return c.matchingCatchUp(ctx, ds, c.backend.Declare)
 		})
 	})
 	handleAction(protocol.Update, afterPublishes, (*session).update)
@@ -140,7 +140,7 @@ func (c *session) check(ctx context.Context, a protocol.Declarations) error {
 	if err := c.checkLocks(ctx, a.All); err != nil {
 		return err
 	}
-	err := c.backend.Check(ctx, a.All)
+	err := c.matchingCatchUp(ctx, a.All, c.backend.Check)
 	mismatch := errors.Is(err, engine.ErrPrecondition) || errors.Is(err, engine.ErrNotFound)
 	if !mismatch || c.known.All() { // A match needs no quorum, so it must not wait for complete.
 		return err
@@ -149,7 +149,35 @@ func (c *session) check(ctx context.Context, a protocol.Declarations) error {
 	if err != nil {
 		return err
 	}
-	return c.backend.Check(ctx, ds)
+	return c.matchingCatchUp(ctx, ds, c.backend.Check)
+}
+
+// matchingCatchUp calls Declare or Check. While a program is being upgraded, its new processes give its schedules the default CatchUpOne.
+// The old ones must still start, so their default matches that policy too.
+func (c *session) matchingCatchUp(
+	ctx context.Context, ds []model.Declaration, call func(context.Context, []model.Declaration) error,
+) error {
+	err := call(ctx, ds)
+	if !c.known.SkipsByDefault || !errors.Is(err, engine.ErrPrecondition) && !errors.Is(err, engine.ErrDiskFull) {
+		return err
+	}
+	t, unknown := c.backend.CurrentTopology(ctx)
+	if unknown != nil {
+		return err
+	}
+	matched := false
+	for i, d := range ds {
+		s, ok := d.(model.Schedule)
+		if have, _ := t.Schedule(s.Name); ok && s.CatchUp == model.CatchUpSkip && have.CatchUp == model.CatchUpOne {
+			s.CatchUp = model.CatchUpOne
+			ds[i] = s
+			matched = true
+		}
+	}
+	if !matched {
+		return err
+	}
+	return call(ctx, ds)
 }
 
 func (c *session) delete(ctx context.Context, a protocol.Deleting) error {
