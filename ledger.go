@@ -310,19 +310,18 @@ func (s *Subscription) describeAckUpTo(tag, returned uint64, err error) error {
 // nor Queue.History; above 4 KiB, ErrOldMember or remote.ErrUnsupported while a member of the cluster or the server is of an earlier
 // release; those of Ack if the delivery has ended.
 func (d *Delivery) SetResult(result []byte) error {
-	err := d.unacked.Check()
-	if errors.Is(err, ErrStaleDelivery) && d.isStep() && d.unacked.CancelledStep() {
-		err = nil
+	ended := d.unacked.Check()
+	if errors.Is(ended, ErrUnknownDelivery) {
+		return d.describe("set the result of", ended)
 	}
-	if err == nil {
-		err = d.checkResult(len(result))
+	if errors.Is(ended, ErrStaleDelivery) && d.isStep() && d.unacked.CancelledStep() {
+		ended = nil
 	}
-	if err != nil {
-		return d.describe("set the result of", err)
+	err := d.checkResult(len(result))
+	if err == nil { // even if the delivery has ended, since Work acks the job with it if that comes back
+		d.unacked.Result.Store(new(string(result)))
 	}
-	text := string(result)
-	d.unacked.Result.Store(&text)
-	return nil
+	return d.describe("set the result of", cmp.Or(ended, err))
 }
 
 func (d *Delivery) checkResult(bytes int) error {

@@ -33,6 +33,9 @@ import (
 //     has the reason, and the handler's error then does not count as a failure.
 //   - With context.Canceled and the cause ErrAborted after Broker.Abort.
 //
+// If the handler returns nil after its delivery has ended, and the job comes back to the same call of Work, it is acked without running
+// again. A job that is dead or aborted by then stays so.
+//
 // A handler that still runs about ten seconds after ctx has ended is logged with its stack, and listed in Stats.JobProblems. Its Work does
 // not start the job again until it returns. A redelivery waits up to a second for that, and is then requeued without a failure, for up to
 // 30 s. The handler counts against the Concurrency of its Work meanwhile, but not against that of a later call. See also
@@ -352,6 +355,7 @@ func (b *Broker) readJob(c backend.Consumer, got *backend.Delivery, j *pool.Job)
 	if err == nil {
 		j.Unacked = &d.unacked
 		j.Delivery = d
+		j.Message = d.plain()
 		d.describeJob(&j.Job)
 		if d.Priority != 0 && got.Level == 0 {
 			b.noteLowestLevel(d, j.Kind)

@@ -20,6 +20,8 @@ type slots struct {
 	hangs    hangWatch
 	work     atomic.Pointer[Work] // of the latest session; nil before the first and after the last
 
+	lateSuccesses lateSuccesses
+
 	// Owned by the goroutine that runs the Works, and afterwards by that of Work.finish.
 	cause     error // why the latest leftovers were canceled
 	stopping  bool  // the grace period has begun

@@ -36,6 +36,7 @@
 //   - hung.go: finding a pool whose handlers are all hung, for the liveness probe
 //   - interruption.go: settling the jobs whose handlers a stop has cut short
 //   - runningcopy.go: not starting a job that is still running
+//   - latesuccess.go: not repeating a job that has succeeded late
 //   - unacked.go: ack, nack, reject and extend for one delivery
 //   - autoextend.go, committing.go: extending ack deadlines while handlers run; while they wait for AckAndPublish
 //   - returntime.go: the time to return for a handler without a timeout

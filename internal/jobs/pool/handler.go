@@ -14,10 +14,11 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Job is a delivery whose message has been read. The fields after Delivery are copies, because the handler may modify the delivery.
+// Job is a delivery whose message has been read. The fields after Message are copies, because the handler may modify the delivery.
 type Job struct {
 	Unacked  *Unacked
-	Delivery any // a *bourse.Delivery
+	Delivery any            // a *bourse.Delivery
+	Message  *model.Message // in Delivery
 	jobhealth.Job
 	Again   bool // it has been delivered before, or has been a dead letter
 	Tag     uint64
@@ -26,6 +27,7 @@ type Job struct {
 	taken    [1]backend.Delivery // the delivery to read
 	assigned model.Instant       // when a pool with a lookahead gave the job to a handler
 	late     bool                // see assigned.late
+	content  uint64              // hashContent from before the handler ran; 0: not computed
 }
 
 // handle runs the handler for the job of on, and settles the delivery, even if the handler panics or calls runtime.Goexit.
@@ -39,6 +41,9 @@ func (w *Work) handle(on *runner, sub *subscription) {
 	if j.taken[0].IsStale(w.Clock) && !w.once {
 		w.free(j)
 		j.Unacked.HandBack()
+		return
+	}
+	if j.Again && w.ackIfSucceeded(sub, j) {
 		return
 	}
 	u, timeout := j.Unacked, cmp.Or(j.Timeout, w.Timeout)
@@ -78,6 +83,9 @@ func (w *Work) handle(on *runner, sub *subscription) {
 		r.overran = r.kind != model.SettleAck && ctx.overran()
 		if r.overran {
 			defer w.lateFailures.begin(u)()
+		}
+		if r.kind == model.SettleAck && w.slots.lateSuccesses.possible.Load() {
+			r.late = w.noteIfLate(j) // before the job can start again
 		}
 		ctx.end(nil)
 		canceled := w.end(ctx, &r) || sub.isGone()
@@ -119,6 +127,9 @@ func (w *Work) settle(sub *subscription, j *Job, r *result, canceled bool) {
 		u.AckCancelledStep()
 	}
 	err := u.Settle(r.kind, r.backoff, r.note)
+	if err != nil && r.kind == model.SettleAck && !r.late {
+		w.noteIfLate(j)
+	}
 	switch {
 	case err == nil && (r.kind == model.SettleNack || r.kind == model.SettleReject):
 		w.Log.Debug("a handler failed", "queue", j.Queue, "id", j.ID, "attempt", j.Attempt, "err", r.note)

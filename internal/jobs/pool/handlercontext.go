@@ -27,8 +27,9 @@ type handlerContext struct {
 	runner     *runner       // likewise; nil unless h is the outermost context of a job
 	index      int           // in Work.running; guarded by Work.mu
 
-	attempt    atomic.Pointer[attemptNotes]
-	returnTime returnTime
+	attempt     atomic.Pointer[attemptNotes]
+	returnTime  returnTime
+	wantedNoAck atomic.Bool // see Unacked.wantNoAck
 
 	once sync.Once
 	ctx  context.Context // the real context; written by once

@@ -17,6 +17,7 @@ type result struct {
 	note    string           // the error text
 	stopped bool             // the handler stopped because its Work did
 	overran bool             // see handlerContext.overran
+	late    bool             // Work.noteIfLate has remembered the success
 }
 
 // classify changes r, which must be a nack, to what the handler's error asks for.

@@ -68,6 +68,7 @@ func (sub *subscription) Wake() {
 // Work.survives.
 func (sub *subscription) Ended(err error) {
 	w := sub.w
+	w.slots.lateSuccesses.possible.Store(true)
 	if w.survives(sub, err) {
 		return
 	}
@@ -82,6 +83,9 @@ func (sub *subscription) Ended(err error) {
 }
 
 func (sub *subscription) Notify(e backend.Event, t backend.Ticket) {
+	if e == backend.Withdrew {
+		sub.w.slots.lateSuccesses.possible.Store(true)
+	}
 	switch c := sub.creditOf(t); {
 	case e == backend.Aborted:
 		sub.withHandler(t, func(h *handlerContext) { h.end(backend.ErrAborted) })

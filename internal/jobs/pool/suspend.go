@@ -19,6 +19,11 @@ func UnackedOf(delivery any) (*Unacked, *clock.Keeper, *jobhealth.Monitor) {
 // Suspend calls commit, which may end the delivery by suspending its job, and reports whether it has. That is a settlement, so the delivery
 // leaves its credit first. Unless the job is suspended, the delivery can be settled afterwards.
 func (u *Unacked) Suspend(ctx context.Context, commit func() (suspended bool)) error {
+	defer func() {
+		if u.Check() != nil {
+			u.wantNoAck()
+		}
+	}()
 	if err := u.Check(); err != nil { // begin would report that the handler is done with a cancelled delivery
 		return err
 	}

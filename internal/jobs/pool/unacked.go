@@ -148,6 +148,9 @@ func (u *Unacked) Settle(v model.SettleKind, pause time.Duration, note string) e
 
 // Send fills in the ticket and the result of s, and proposes it.
 func (u *Unacked) Send(ctx context.Context, s *backend.Settlement) error {
+	if !s.Succeeds() {
+		u.wantNoAck()
+	}
 	if err := u.begin(ctx); err != nil {
 		return err
 	}
@@ -184,6 +187,7 @@ func (u *Unacked) HandBack() { _ = u.Settle(model.SettleRelease, model.NotStarte
 
 // AckAndPublish acks the delivery and publishes ms in one commit.
 func (u *Unacked) AckAndPublish(ctx context.Context, source backend.Source, diedIn []string, ms []model.Message) error {
+	u.wantNoAck()
 	if err := u.begin(ctx); err != nil {
 		return err
 	}

@@ -101,7 +101,7 @@ func TestAutoExtendEndsForAStuckHandler(t *testing.T) {
 		if !assert.EqualValues(t, 1, stats(t, b, "q").TimedOut) {
 			end() // it does not come again
 		}
-		return nil
+		return ctx.Err()
 	})
 }
 

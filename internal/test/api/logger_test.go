@@ -187,18 +187,19 @@ func TestRepeatedFailuresAreLogged(t *testing.T) {
 		require.Equal(t, []string{
 			hollow + `queue=nil id=m attempt=1 err="a nil *api_test.quietFailure"`, first + `queue=nil kind="" id=m attempt=1 err=quiet`,
 		}, l.flushed(t, b))
-		work("slow", func(int) error {
-			<-time.After(time.Minute + time.Second/2)
+		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "slow", ID: "m"}))
+		require.NoError(t, b.WorkOne(ctx, "slow", func(context.Context, *bourse.Delivery) error {
+			<-time.After(2*time.Minute + time.Second/2)
 			return nil
-		})
+		}, bourse.WorkOptions{}))
 		const late = `level=WARN msg="a handler finished after the ack deadline, and its message was requeued" queue=slow id=m attempt=`
 		const cure = ` cure="WorkOptions.AutoExtend, or a longer Queue.AckDeadline"`
 		lines := l.flushed(t, b)
 		require.Subset(t, lines, []string{
-			late + "1" + cure, late + "2" + cure,
+			late + "1" + cure,
 			first + `queue=slow kind="" id=m attempt=1 err="the handler returned after the deadline of the delivery"`,
 		})
-		require.Equal(t, 2, strings.Count(strings.Join(lines, "\n"), late))
+		require.Equal(t, 1, strings.Count(strings.Join(lines, "\n"), late))
 	})
 }
 
