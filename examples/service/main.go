@@ -80,7 +80,7 @@ func run(ctx context.Context, c config, out io.Writer) error {
 	digest := bourse.Message{RoutingKey: "mail", Body: []byte(`{"to":"team@example.com","subject":"Yesterday's sign-ups"}`)}
 	_, err = b.Reconcile(ctx, bourse.ReconcileOptions{Prune: true, PrunePrefix: "mail"},
 		bourse.JobQueue("mail"),
-		bourse.Schedule{Name: "mail.digest", Cron: "0 7 * * *", CatchUp: bourse.CatchUpOne, Message: digest})
+		bourse.Schedule{Name: "mail.digest", Cron: "0 7 * * *", Message: digest})
 	if err != nil {
 		return err
 	}
