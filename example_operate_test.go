@@ -347,7 +347,7 @@ func ExampleOptions_memoryLimit() {
 		log.Fatal(err)
 	}
 	defer func() { _ = b.Close() }()
-	if err := b.Declare(ctx, bourse.Queue{Name: "frames", Transient: true}); err != nil {
+	if err := b.Declare(ctx, bourse.Queue{Name: "frames"}); err != nil {
 		log.Fatal(err)
 	}
 	frame := bourse.Message{RoutingKey: "frames", Body: make([]byte, 1<<20)}

@@ -36,8 +36,9 @@ type Options struct {
 
 	// MinFreeDisk is the number of bytes to keep free, in addition to the size of the last checkpoint. If less is free, even because
 	// of another program, publishes and declarations fail with ErrDiskFull, as a *storage.LowDiskError. So does NewBroker if Dir has no
-	// data yet. Deliveries, acks, deletions and declarations that change nothing still work, so the backlog can be drained. Free
-	// space is checked once per segment, and each second while it is short, so publishing resumes once there is space.
+	// data yet. Deliveries, acks, deletions and declarations that change nothing still work, so the backlog can be drained. So do
+	// AckAndPublish and calls with the context of a Handler, down to 32 MiB or half of a lower MinFreeDisk. Free space is checked once per
+	// segment, and each second while it is short, so publishing resumes once there is space.
 	//
 	// The default is 64 MiB, the most that acks alone write between two checkpoints of a small state. A negative value reserves nothing:
 	// publishes fail when the disk is full, and draining may then require freeing other space. MinFreeDisk has no effect in memory, with an
@@ -48,23 +49,15 @@ type Options struct {
 	Compression Compression
 
 	// MemoryLimit bounds the memory that grows with the number of messages: the log cache, unconfirmed publishes, an index entry per
-	// waiting message, the bodies of transient messages, and remembered IDs. It excludes the log of an in-memory broker and the caches of
-	// an Engine. The default is 512 MiB, and the minimum is 8 MiB. "Memory per message" in docs/reference/performance.md says how many
-	// messages that holds, and Stats.Memory has the current usage.
+	// waiting message, remembered IDs, and the bodies of transient messages or, with InMemory, of all. The default is 512 MiB, and the
+	// minimum is 8 MiB. Stats.Memory has the current usage, and "Memory" in docs/reference/operations.md says what comes on top.
 	//
-	// Ended flows and the done steps of running flows come on top, within flow.MaxEndedBytes and flow.MaxDoneBytes.
+	// Publishers block when messages use about 6/7 of the limit, and resume in order once consumers have freed 1/8 of it. If the context of
+	// a publish ends first, the error is ErrMemoryFull. A queue with transient messages may hold as much as is still free, and then blocks
+	// only its own publishers; see also Queue.Exclusive.
 	//
-	// The broker applies backpressure when messages use about 6/7 of the limit. Blocked publishers resume, in order, once consumers have
-	// freed 1/8 of the limit. If the context of a publish ends first, the error is ErrMemoryFull.
-	//
-	// Jobs grow when they fail, which can take a backlog beyond the limit. Queues with fewer than 1,000 messages then keep accepting
-	// publishes, within a further 1/8 of the limit. See "Memory in an outage" in docs/reference/operations.md.
-	//
-	// Acks, deliveries, dead-lettering and other operations that free memory never block. Neither do AckAndPublish, schedules and Replay,
-	// which may exceed the limit. A handler that publishes does block, while it holds its delivery: ack first, or use AckAndPublish.
-	//
-	// Large bodies that are being sent to clients of packages amqp, remote and admin take up to a further quarter of the limit, plus one
-	// body, however many clients there are. Deliveries in this process are the program's own memory.
+	// Acks, deliveries, dead-lettering, AckAndPublish, schedules and Replay never block. A publish with the context of a Handler blocks
+	// only at about twice the limit, so that workers can drain a backlog.
 	MemoryLimit int64
 
 	// ScheduleWait is how long stored schedules are held after a start, so that a new release can change or remove a schedule before its

@@ -121,7 +121,8 @@ type Queue struct {
 	// if they consume, inspect, declare, check, bind, change, purge, pause or delete it.
 	//
 	// The queue must be Transient, and is deleted when its Broker closes or crashes. In a cluster it is deleted when its node's session
-	// ends, which also happens after about half a lease without a quorum.
+	// ends, which also happens after about half a lease without a quorum. In memory it is also deleted if it is beyond its share of
+	// Options.MemoryLimit and its consumer settles nothing for 3 seconds. The error of the subscription then matches ErrMemoryFull too.
 	//
 	// With Config.FastTransient of package replicate, the queue lives in the memory of its node, whatever its Replicas, and AtomicSet joins
 	// it only with that node's other exclusive queues. It is also deleted if it would miss a confirmed message.

@@ -455,12 +455,12 @@ type MemoryStats struct {
 	Limit     int64 // Options.MemoryLimit, or its default
 	Used      int64 // the sum of the next six fields
 	Waiting   int64 // index entries of queued messages, without their bodies
-	Transient int64 // the bodies of transient messages
+	Transient int64 // the bodies of transient messages or, with Options.InMemory, of all
 	IDs       int64 // IDs for Queue.Dedup and Queue.Inbox, outcomes for Queue.Status, and flows with their done steps
 	Pending   int64 // unconfirmed publishes
 	Cached    int64 // recent records of the local log
 	ReadAhead int64 // read-ahead buffers of the local log
-	Full      bool  // backpressure: publishers block until usage falls
+	Full      bool  // backpressure: all publishers, or those of a queue beyond its share, block until usage falls
 	Waiters   int   // publishes that are blocked by the memory limit or Options.MaxPending, with nothing stored yet
 
 	// DoneSteps is the memory of ended flows and of the done steps of running flows. It is included in IDs and Used, but does not count

@@ -218,7 +218,7 @@ func (s *source) survivesLocked(err error) bool {
 	switch {
 	case s.ctx.Err() != nil || s.subscription.Err() != nil:
 	case errors.Is(err, bourse.ErrQueueGone):
-		s.onQueueGone()
+		s.onQueueGone(err)
 	case isAny(err, bourse.ErrNoQuorum, bourse.ErrNotLeader, bourse.ErrUnknownOutcome):
 		return ch.conn.timers.pause(s.ctx, callTurn)
 	default:

@@ -200,7 +200,7 @@ func (v *vhost) undeclared(ctx context.Context, d, since *definition) (missing [
 		if err != nil {
 			return nil, nil, errors.New(reasonOf(err))
 		}
-		// The file may be the export of a live broker, whose subscribers never return. In memory their backlog would block all publishers.
+		// The file may be the export of a live broker, whose subscribers never return. In memory their backlog would block its publishers.
 		if !v.clustered() {
 			created = amqpargs.OnDisk(created)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/storage"
 )
 
 const (
@@ -25,7 +26,8 @@ const (
 // withSmallLimit serves a broker whose budget has room for two large bodies. It has a fanout "all" to the queues "0" and so on.
 func withSmallLimit(t *testing.T, f func(t *testing.T, s *testServer, connect func() *peer)) {
 	synctest.Test(t, func(t *testing.T) {
-		b := brokertest.Open(t, bourse.Options{MemoryLimit: 8 << 20}, jobs, bourse.Exchange{Name: "all", Kind: bourse.Fanout})
+		opts := bourse.Options{Engine: brokertest.OnFS(t, &storage.MemFS{Volatile: true}), MemoryLimit: 8 << 20}
+		b := brokertest.Open(t, opts, jobs, bourse.Exchange{Name: "all", Kind: bourse.Fanout})
 		for i := range crowd {
 			require.NoError(t, b.Declare(ctx, bourse.Queue{Name: fmt.Sprint(i)}, bourse.Binding{Exchange: "all", Queue: fmt.Sprint(i)}))
 		}

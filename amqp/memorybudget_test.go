@@ -224,7 +224,7 @@ func TestWaitingPublisherGoesAway(t *testing.T) {
 
 func TestOverdraftMayWaitForTheBroker(t *testing.T) {
 	withScaledBudget(t, bourse.Options{MemoryLimit: 8 << 20}, func(t *testing.T, s scaledServer) {
-		require.NoError(t, s.broker.Declare(ctx, bourse.Queue{Name: "ballast", Transient: true}))
+		require.NoError(t, s.broker.Declare(ctx, bourse.Queue{Name: "ballast"}))
 		overdrawn, waiting := s.exhaust()
 		brokertest.Send(t, s.broker, "ballast", strings.Repeat("x", 8<<20))
 		overdrawn.call(method{ID: frame.TxCommit}, frame.ConnectionBlocked)

@@ -20,7 +20,7 @@ func (s *source) pump() {
 	switch err := s.subscription.Err(); {
 	case errors.Is(err, bourse.ErrQueueGone):
 		s.requeueHeld()
-		s.onQueueGone()
+		s.onQueueGone(err)
 	case err != nil:
 		ch.fail(err, 0)
 	case ch.conn.server.running.Err() != nil: // Shutdown may wait long for the client's acks; in other cases the reader closes s next
@@ -115,7 +115,7 @@ func (s *source) survivesNext(ctx context.Context, err error) bool {
 		ch.conn.log().Error("cannot read a message for an AMQP consumer", "queue", s.consumer.queue, "err", err)
 		return true
 	case errors.Is(err, bourse.ErrQueueGone):
-		s.onQueueGone()
+		s.onQueueGone(err)
 	default:
 		ch.fail(err, 0)
 	}

@@ -39,7 +39,7 @@ func serveRemote(t *testing.T, far *bourse.Broker) (connect func() *peer) {
 
 func TestRemoteBrokerBlocksPublishers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		far := brokertest.Open(t, bourse.Options{MemoryLimit: 8 << 20}, bourse.Queue{Name: "q", Transient: true})
+		far := brokertest.Open(t, bourse.Options{MemoryLimit: 8 << 20}, bourse.Queue{Name: "q"})
 		connect := serveRemote(t, far)
 		first, second := connect(), connect()
 		first.confirms()

@@ -93,7 +93,7 @@ func (s *source) stopLocked() {
 }
 
 // onQueueGone cancels the consumer, unless the client or the pump of another shard has done that.
-func (s *source) onQueueGone() {
+func (s *source) onQueueGone(why error) {
 	k, ch := s.consumer, s.consumer.channel
 	c := ch.conn
 	c.mu.Lock()
@@ -112,6 +112,10 @@ func (s *source) onQueueGone() {
 	c.vhost.forgetIfGone(k.queue)
 	if c.client.cancelNotify {
 		ch.send(&frame.Method{ID: frame.BasicCancel, ConsumerTag: k.tag, NoWait: true})
+	}
+	if errors.Is(why, bourse.ErrMemoryFull) { // basic.cancel has no field for a reason
+		ch.fail(refuse(preconditionFailed, "exclusive queue deleted: it was beyond its share of the memory limit, "+
+			"and its consumer settled nothing: '%s'", k.queue), 0)
 	}
 }
 

@@ -208,7 +208,7 @@ func TestSignalsAtTheLimitsOfMemoryAndDisk(t *testing.T) {
 	})
 	require.NoError(t, err)
 	for want, opts := range map[error]bourse.Options{bourse.ErrDiskFull: {Engine: e}, bourse.ErrMemoryFull: {MemoryLimit: 8 << 20}} {
-		b := brokertest.Open(t, opts, orders, bourse.Queue{Name: "q", Transient: want == bourse.ErrMemoryFull}) //nolint:errorlint // a key
+		b := brokertest.Open(t, opts, orders, bourse.Queue{Name: "q"})
 		calls := 0
 		h := func(ctx context.Context, r *durable.Run) error {
 			return errors.Join(await(ctx, r, time.Hour), step(ctx, r, "ship", &calls, 1))

@@ -135,7 +135,7 @@ func TestABatchThatWaitsForRoomStaysOpen(t *testing.T) {
 // The results of one stuck batch are larger than the memory limit. It blocks neither itself nor others, and its replay completes it.
 func TestDoneStepsBlockNoPublisher(t *testing.T) {
 	const jobs = 2400
-	queues := []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Queue{Name: "other", Transient: true}}
+	queues := []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Queue{Name: "other"}}
 	brokertest.Bubble(t, bourse.Options{MemoryLimit: 8 << 20}, queues, func(t *testing.T, b *bourse.Broker) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()

@@ -27,7 +27,7 @@ func TestBlockedStartsHoldUpNoOtherCall(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx := t.Context()
 				far := brokertest.Open(t, bourse.Options{MemoryLimit: 8 << 20}, bourse.Queue{Name: "q", AckDeadline: time.Hour},
-					bourse.Queue{Name: "ballast", Transient: true})
+					bourse.Queue{Name: "ballast"})
 				client, err := remotetest.Through(far, bourse.Options{})
 				require.NoError(t, err)
 				defer func() { require.NoError(t, client.Close()) }()

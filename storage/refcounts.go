@@ -36,6 +36,7 @@ type refCounts struct {
 	recent         [recentSegments]numberedRefTable // a cache of tables
 	overflow       map[Position]int                 // the reference counts of refsOverflow or more
 	total          int64                            // the sum of all reference counts
+	bytes          int64                            // the sum of the sizes of the records with references
 	marks          uint64                           // the number of marks made
 	batch          []Committed                      // the batch that the owner is processing, from which keep learns record sizes
 	batchIndex     int                              // the index in batch of the last record that was kept
@@ -129,6 +130,7 @@ func (rc *refCounts) addLocked(home Position, t *refTable, i, n int) {
 		t.live++
 		s.live.Add(1)
 		s.bytes.Add(classBytes(t.sizes[i]))
+		rc.bytes += classBytes(t.sizes[i])
 		if pos != home {
 			s.copies = append(s.copies, home)
 		}
@@ -155,6 +157,7 @@ func (rc *refCounts) freeLocked(pos Position) {
 	size := classBytes(t.sizes[i])
 	t.live--
 	rc.churn += size
+	rc.bytes -= size
 	if s := rc.segments.get(t.location(pos, i).segment()); s != nil {
 		s.bytes.Add(-size)
 		if s.live.Add(-1) == 0 && rc.segments.isFinished(s.number) {
@@ -191,6 +194,13 @@ func (rc *refCounts) noteMissingLocked(pos Position) {
 	if rc.missing == nil {
 		rc.missing = rc.dir.corrupt(pos.segment(), int64(pos.offset()), "a record that the checkpoint refers to", "no such record")
 	}
+}
+
+// liveBytes implements Log.LiveBytes.
+func (rc *refCounts) liveBytes() int64 {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	return rc.bytes
 }
 
 // missingRecord returns a *CorruptError if the owner has referred to a record that does not exist.

@@ -367,6 +367,9 @@ func (l *Log) Scarce() bool {
 	return l.disk.scarceLocked()
 }
 
+// LiveBytes returns Stats.LiveBytes. Unlike Stats, it takes constant time.
+func (l *Log) LiveBytes() int64 { return l.refs.liveBytes() }
+
 // Space returns the current figures. Unlike Stats, it takes constant time.
 func (l *Log) Space() Space { return l.gauge.measure() }
 

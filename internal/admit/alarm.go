@@ -8,7 +8,7 @@ func (g *Gate) Alarms() <-chan struct{} { return g.memory.alarms }
 
 // AlarmLasts reports whether the memory limit still blocks this broker, or another of its pool.
 func (g *Gate) AlarmLasts() bool {
-	blocked := func(g *Gate) bool { return g.memory.full.Load() && g.MemoryFull() }
+	blocked := func(g *Gate) bool { return g.shares.exceeded.Load() || g.memory.full.Load() && g.MemoryFull() }
 	if p := g.memory.pool.Load(); p != nil {
 		return slices.ContainsFunc(*p.gates.Load(), blocked)
 	}

@@ -3,6 +3,9 @@
 //
 //   - gate.go: the limit on unconfirmed publishes, and the queue of waiting publishers
 //   - memory.go: the memory limit
+//   - handlers.go: the reserve for the publishes of handlers
+//   - shares.go: the share of each queue in memory
+//   - overfull.go: the limit of one node for the publishers of the others
 //   - outage.go: the allowance for short queues while failed jobs fill the memory
 //   - alarm.go: telling a broker that the memory limit is reached
 //   - pool.go: one memory limit for several brokers

@@ -16,7 +16,7 @@ import (
 
 // Gate limits the unconfirmed publishes, in messages and in bytes, and keeps the broker within its memory limit. A publish that does not
 // fit waits, and later ones queue up behind it. Operations that free memory never block on the memory limit, so they are admitted ahead of
-// the publishes that might. In an outage, so are publishes to short queues (see allowance).
+// the publishes that might. So are the publishes of handlers (see handlers.go) and, in an outage, those to short queues (see allowance).
 //
 // A publish that is in the log and finds its queue full leaves the in-flight limit, and waits at that queue (see package replica). What
 // stays in flight needs no consumer to finish, so a queue without consumers does not block publishes to other queues.
@@ -28,7 +28,9 @@ type Gate struct {
 	maxBytes     int64
 	memory       memoryLimit
 	overfull     overfull
-	waiterCount  atomic.Int64 // len(waiters), plus one if the gate is closed, and one while a queue is overfull elsewhere
+	shares       shares
+	waiterCount  atomic.Int64 // len(waiters), plus one each while the gate is closed, a queue is overfull elsewhere or beyond its share
+	heldCount    atomic.Int64 // the publishes that wait in awaitTargets
 	atFullQueues atomic.Int64 // a Load: the publishes that wait at full queues
 	reserved     atomic.Int64 // a Load: the deferred publishes that were admitted, and have not reached their queue yet
 
@@ -41,11 +43,12 @@ type Gate struct {
 	out  atomic.Int64
 	_    [64]byte
 
-	mu       sync.Mutex // guards below; leaf lock
-	waiters  []*waiter
-	failFast bool  // a waiter with failFast may be waiting
-	closed   error // see Close
-	long     longQueues
+	mu        sync.Mutex // guards below; leaf lock
+	waiters   []*waiter
+	impatient bool  // a waiter with failFast or handler may be waiting
+	closed    error // see Close
+	long      longQueues
+	heldWake  chan struct{} // closed when the result of heldLocked may have changed; nil while nobody waits for that
 
 	deferredMu sync.Mutex // guards deferred and Deferred.element; a leaf lock that may be taken under a replica lock
 	deferred   list.List  // of *Deferred, in order of arrival
@@ -55,12 +58,13 @@ type waiter struct {
 	bytes    int64
 	frees    bool
 	failFast bool       // it fails, and does not wait, when memory is full
+	handler  bool       // see backend.ForHandler
 	admitted chan error // capacity 1
 
-	targets             []model.QueueID // see Request
-	noAllowance, yields bool            // likewise
-	long                bool            // it has a long target, as of version
-	version             uint64          // of Gate.long
+	targets     []model.QueueID // see Request
+	noAllowance bool            // likewise
+	long        bool            // it has a long target, as of version
+	version     uint64          // of Gate.long
 }
 
 // Load packs a number of publishes, in the bits above bytesBits, and their bytes, in the bits below, so that one atomic add changes both.
@@ -126,7 +130,8 @@ func (g *Gate) Acquire(ctx context.Context, n int64, frees bool) error {
 	if g.TryAcquire(n, frees) {
 		return nil
 	}
-	return g.wait(ctx, &waiter{bytes: n, frees: frees, noAllowance: true, admitted: make(chan error, 1)})
+	handler := !frees && backend.IsForHandler(ctx)
+	return g.wait(ctx, &waiter{bytes: n, frees: frees, handler: handler, noAllowance: true, admitted: make(chan error, 1)})
 }
 
 var errWouldBlock = errtext.Errorf("%w: %w", backend.ErrWouldBlock, backend.ErrMemoryFull)
@@ -137,18 +142,63 @@ type Request struct {
 	Targets     []model.QueueID
 	NoAllowance bool // it waits in an outage even if its targets are short
 	FailFast    bool // it waits only for the publishes in flight, and not for memory
-	Yields      bool // it does not wait for the end of an outage, because its caller has publishes to other queues
+	ToLocal     bool // a target is a local queue, which ends if its consumer is stuck; so a handler can wait for it
 }
 
 // Await is Acquire for a publish whose queues are known. Where r does not wait, the error matches ErrWouldBlock and ErrMemoryFull.
 func (g *Gate) Await(ctx context.Context, r Request) error {
-	if err := g.awaitOtherNodes(ctx, &r); err != nil {
+	handler := backend.IsForHandler(ctx)
+	if err := g.awaitTargets(ctx, &r, handler); err != nil {
 		return err
 	}
 	return g.wait(ctx, &waiter{
-		bytes: r.Bytes, targets: r.Targets, noAllowance: r.NoAllowance, failFast: r.FailFast, yields: r.Yields,
+		bytes: r.Bytes, targets: r.Targets, noAllowance: r.NoAllowance, failFast: r.FailFast, handler: handler,
 		admitted: make(chan error, 1),
 	})
+}
+
+// awaitTargets returns when no target of r holds up its own publishers. The caller holds up no other publish meanwhile.
+func (g *Gate) awaitTargets(ctx context.Context, r *Request, handler bool) error {
+	for {
+		g.mu.Lock()
+		why := g.heldLocked(r, handler)
+		if why != nil && g.heldWake == nil {
+			g.heldWake = make(chan struct{})
+		}
+		wake := g.heldWake
+		g.mu.Unlock()
+		if why == nil {
+			return nil
+		}
+		if r.FailFast {
+			return errtext.Errorf("%w: %w", backend.ErrWouldBlock, why)
+		}
+		g.heldCount.Add(1)
+		_, changed := chans.Await(ctx, wake)
+		g.heldCount.Add(-1)
+		if !changed {
+			return errtext.Errorf("%w: %w", why, ctx.Err())
+		}
+	}
+}
+
+// heldLocked returns why r must wait for one of its targets, or nil.
+func (g *Gate) heldLocked(r *Request, handler bool) error {
+	switch {
+	case g.closed != nil:
+	case g.shares.holdsLocked(r.Targets, handler):
+		return errBeyondShare
+	case g.overfull.holdsLocked(r.Targets, handler && !r.ToLocal):
+		return errOverfull
+	}
+	return nil
+}
+
+func (g *Gate) wakeHeldLocked() {
+	if g.heldWake != nil {
+		close(g.heldWake)
+		g.heldWake = nil
+	}
 }
 
 func (g *Gate) wait(ctx context.Context, w *waiter) error {
@@ -166,7 +216,7 @@ func (g *Gate) wait(ctx context.Context, w *waiter) error {
 		}
 	}
 	g.waiters = slices.Insert(g.waiters, at, w)
-	g.failFast = g.failFast || w.failFast
+	g.impatient = g.impatient || w.failFast || w.handler
 	g.waiterCount.Add(1)
 	g.admitLocked()
 	g.mu.Unlock()
@@ -208,17 +258,14 @@ func (g *Gate) Pending() Load { return g.InFlight() + Load(g.atFullQueues.Load()
 
 // admitLocked admits waiters in order, as long as they fit.
 func (g *Gate) admitLocked() {
+	g.relieveLocked()
 	for len(g.waiters) > 0 {
 		w := g.waiters[0]
 		if !g.tryAdd(w.bytes, w.frees) {
 			g.undo(w.bytes)
-			if !w.frees && g.InOutage() && g.admitShortLocked() {
-				continue
-			}
-			if !g.failFast || !g.memory.full.Load() {
+			if w.frees || !g.memory.full.Load() || !g.overtakeLocked() {
 				return
 			}
-			g.refuseFailFastLocked()
 			continue
 		}
 		g.waiters = g.waiters[1:]
@@ -227,15 +274,30 @@ func (g *Gate) admitLocked() {
 	}
 }
 
-func (g *Gate) refuseFailFastLocked() {
-	g.failFast = false
+// overtakeLocked is called while memory is full. It admits the waiters that fit into the reserve or the allowance, and refuses those that
+// fail fast. It reports whether the first waiter is among them.
+func (g *Gate) overtakeLocked() bool {
+	outage := g.InOutage()
+	if !outage && !g.impatient {
+		return false
+	}
+	g.impatient = false
+	first := g.waiters[0]
 	g.waiters = slices.DeleteFunc(g.waiters, func(w *waiter) bool {
-		if w.failFast {
-			g.waiterCount.Add(-1)
+		long := w.noAllowance || g.long.hasTargetOf(w)
+		switch {
+		case w.handler && g.tryAddToReserve(w.bytes, long), outage && !long && g.tryAddToAllowance(w.bytes):
+			w.admitted <- nil
+		case w.failFast:
 			w.admitted <- errWouldBlock
+		default:
+			g.impatient = g.impatient || w.handler
+			return false
 		}
-		return w.failFast
+		g.waiterCount.Add(-1)
+		return true
 	})
+	return len(g.waiters) == 0 || g.waiters[0] != first
 }
 
 // Close refuses all publishes that wait, and all later ones, with the error why. Those in flight are not affected.
@@ -248,6 +310,7 @@ func (g *Gate) Close(why error) {
 	}
 	g.waiterCount.Add(1 - int64(len(g.waiters)))
 	g.waiters = nil
+	g.wakeHeldLocked()
 }
 
 // Init sets the limits, before the first use.
@@ -256,6 +319,7 @@ func (g *Gate) Init(pending int, pendingBytes, memory int64) {
 	g.maxBytes = pendingBytes
 	g.memory.open(memory)
 	g.overfull.changes = make(chan struct{}, 1)
+	g.shares.beyond = map[model.QueueID]excess{}
 }
 
 // admitWaiters admits waiters if there is room. It is called after room was made, and a waiter looks for room after it has queued up, so no
@@ -272,5 +336,5 @@ func (g *Gate) admitWaiters() {
 func (g *Gate) waiting() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return len(g.waiters)
+	return len(g.waiters) + int(g.heldCount.Load())
 }

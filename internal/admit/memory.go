@@ -8,8 +8,8 @@ import (
 )
 
 // memoryLimit tracks what a broker uses of Options.MemoryLimit. The log has a fixed share for its caches, and a sixteenth is reserved for
-// what is admitted without waiting. The rest is for messages: unconfirmed publishes, the entries of the backlog, the bodies of transient
-// ones, and remembered ids.
+// what is admitted without waiting. The rest is for messages: unconfirmed publishes, the entries of the backlog, the bodies that are
+// in memory, and remembered ids.
 //
 // Once a publish does not fit below high, publishers wait until usage is below low. So they are admitted in batches, and not one with each
 // ack. Operations that free memory never wait, and neither does the broker's own work: dead letters, schedules and replays. Usage can
@@ -28,7 +28,7 @@ type memoryLimit struct {
 	outcomes atomic.Int64 // the share of ids that is for Queue.Status and for generated ids
 	done     atomic.Int64 // the share of ids that is for ended flows and done steps
 	warned   atomic.Bool  // OutcomesExceed has reported that outcomes take more than half of the limit
-	bodies   atomic.Int64 // held by memory logs
+	bodies   atomic.Int64 // held by logs in memory
 	full     atomic.Bool  // usage has reached high, and is not below low yet
 
 	allowance allowance
@@ -66,10 +66,13 @@ func (m *memoryLimit) remembered() int64 {
 	return max(m.ids.Load()-m.done.Load()-max(m.outcomes.Load()-m.limit/2, 0), 0)
 }
 
+// used returns what counts toward the limit, without the unconfirmed publishes.
+func (m *memoryLimit) used() int64 { return m.messages.Load() + m.bodies.Load() + m.remembered() }
+
 // certainlyAdmits reports whether admits would certainly return true for this load or a smaller one. It changes nothing.
 func (m *memoryLimit) certainlyAdmits(count, bytes int64) bool {
 	_, high, _ := m.bounds()
-	return !m.full.Load() && m.messages.Load()+m.bodies.Load()+m.remembered()+bytes+count*pendingBytes <= high
+	return !m.full.Load() && m.used()+bytes+count*pendingBytes <= high
 }
 
 // admits reports whether there is room for count publishes whose bodies have that many bytes. These are all publishes under way, including
@@ -136,7 +139,7 @@ func (g *Gate) AddUsage(change model.MemoryUsage) {
 	}
 }
 
-// AddTransient records a change in the memory of the memory logs.
+// AddTransient records a change in the memory of the logs in memory.
 func (g *Gate) AddTransient(change int64) {
 	if g == nil || change == 0 {
 		return
@@ -161,7 +164,8 @@ func (g *Gate) Usage() backend.MemoryStats {
 	limit, _, _ := m.bounds()
 	return backend.MemoryStats{
 		Limit: limit, Waiting: m.messages.Load(), Transient: m.bodies.Load(), IDs: m.ids.Load(),
-		Pending: pending.bytes() + pendingBytes*pending.Count(), Full: m.full.Load(), Waiters: g.waiting(), DoneSteps: m.done.Load(),
+		Pending: pending.bytes() + pendingBytes*pending.Count(), Waiters: g.waiting(), DoneSteps: m.done.Load(),
+		Full: m.full.Load() || g.shares.exceeded.Load(),
 	}
 }
 
@@ -170,5 +174,5 @@ func (g *Gate) HistoryRoom() int64 {
 	const historyShare = 8
 	m := &g.memory
 	limit, _, low := m.bounds()
-	return max(min(limit/historyShare, low-m.messages.Load()-m.bodies.Load()-m.remembered()), 0)
+	return max(min(limit/historyShare, low-m.used()), 0)
 }

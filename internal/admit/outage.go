@@ -9,7 +9,8 @@ import (
 )
 
 // allowance is the memory that short queues may take beyond the limit in an outage, which is when memory is full and a long backlog has
-// failed jobs. Such a backlog grows without any publish, and no consumer can free it for hours.
+// failed jobs. Such a backlog grows without any publish, and no consumer can free it for hours. A queue that is beyond
+// its share counts as an outage too, since dead letters and the publishes under way can take it far beyond.
 //
 // Its use is measured from the moment when memory became full, in messages and bodies, because failures add neither. All queues count, so
 // a message that moves on from a short queue to a long one, such as a dead letter, does not make room for another.
@@ -38,7 +39,7 @@ func (m *memoryLimit) countMessages(change int64) {
 	if !m.full.Load() || count <= m.allowance.baseCount.Load() {
 		return
 	}
-	if _, high, _ := m.bounds(); m.messages.Load()+m.bodies.Load()+m.remembered() <= high {
+	if _, high, _ := m.bounds(); m.used() <= high {
 		m.allowance.baseCount.Store(count)
 	}
 }
@@ -100,36 +101,16 @@ func (g *Gate) countBacklogLocked(id model.QueueID, class model.BacklogClass, n 
 	}
 }
 
-// InOutage reports whether memory is full while this broker, or another of its pool, has a failing backlog.
+// InOutage reports whether memory is full while this broker, or another of its pool, has a failing backlog or a queue beyond its share.
 func (g *Gate) InOutage() bool {
 	if !g.memory.full.Load() {
 		return false
 	}
-	fails := func(g *Gate) bool { return g.memory.allowance.failing.Load() > 0 }
+	fails := func(g *Gate) bool { return g.memory.allowance.failing.Load() > 0 || g.shares.exceeded.Load() }
 	if p := g.memory.pool.Load(); p != nil {
 		return slices.ContainsFunc(*p.gates.Load(), fails)
 	}
 	return fails(g)
-}
-
-// admitShortLocked admits the waiters for short queues that fit into the allowance, and refuses those for other queues that yield. It
-// reports whether the first waiter is among them.
-func (g *Gate) admitShortLocked() bool {
-	first := g.waiters[0]
-	g.waiters = slices.DeleteFunc(g.waiters, func(w *waiter) bool {
-		short := !w.noAllowance && !g.long.hasTargetOf(w)
-		switch {
-		case short && g.tryAddToAllowance(w.bytes):
-			w.admitted <- nil
-		case !short && w.yields:
-			w.admitted <- errWouldBlock
-		default:
-			return false
-		}
-		g.waiterCount.Add(-1)
-		return true
-	})
-	return len(g.waiters) == 0 || g.waiters[0] != first
 }
 
 func (g *Gate) tryAddToAllowance(n int64) bool {

@@ -1,7 +1,6 @@
 package admit
 
 import (
-	"context"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -16,19 +15,22 @@ import (
 // own node may store less than another, or nothing. So a node whose stored messages are above high names its long queues, until they are
 // below low, and the other nodes make the publishes to these queues wait.
 //
-// Short queues are left out, so that one backlog does not stop the cluster, and an outage keeps its allowance.
+// Short queues are left out, so that one backlog does not stop the cluster, and an outage keeps its allowance. Handlers wait only while a
+// node also names noReserve.
 type overfull struct {
-	changes chan struct{} // fixed; see Gate.OverfullChanges
-	here    atomic.Bool
+	changes   chan struct{} // fixed; see Gate.OverfullChanges
+	here      atomic.Bool
+	exhausted atomic.Bool // the reserve for handlers is used up here
 
-	// Gate.mu guards these two.
-	elsewhere []model.QueueID // sorted
-	replaced  chan struct{}   // closed when elsewhere changes; nil while that is empty
+	elsewhere []model.QueueID // sorted; guarded by Gate.mu
 }
+
+// noReserve is among the overfull queues of a node whose reserve for handlers is used up. No queue has this id.
+const noReserve model.QueueID = 0
 
 var errOverfull = errtext.Errorf("%w on another node that stores the queue", backend.ErrMemoryFull)
 
-// OverfullChanges gets a value when the result of Overfull may have changed. It holds one.
+// OverfullChanges gets a value when the result of Overfull or BeyondShare may have changed. It holds one.
 func (g *Gate) OverfullChanges() <-chan struct{} { return g.overfull.changes }
 
 // Overfull returns the queues to which other nodes must not publish now, in ascending order.
@@ -39,7 +41,11 @@ func (g *Gate) Overfull() []model.QueueID {
 	g.MemoryFull() // so that the log and the statistics tell of it, also if this node has no publisher
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return slices.Sorted(maps.Keys(g.long.backlogs))
+	queues := slices.Sorted(maps.Keys(g.long.backlogs))
+	if g.overfull.exhausted.Load() {
+		queues = slices.Insert(queues, 0, noReserve)
+	}
+	return queues
 }
 
 // checkOverfull is called when the usage has changed. It reports whether this node is overfull.
@@ -49,9 +55,11 @@ func (g *Gate) checkOverfull() bool {
 	if was {
 		bound = low
 	}
-	is := m.messages.Load()+m.bodies.Load()+m.remembered() > bound
-	if is != was {
+	is := m.used() > bound
+	exhausted := is && !m.admitsHandler(0, 0, true)
+	if is != was || exhausted != g.overfull.exhausted.Load() {
 		g.overfull.here.Store(is)
+		g.overfull.exhausted.Store(exhausted)
 		chans.Notify(g.overfull.changes)
 	}
 	return is
@@ -65,36 +73,21 @@ func (g *Gate) SetOverfullElsewhere(queues []model.QueueID) {
 	if slices.Equal(o.elsewhere, queues) {
 		return
 	}
-	if o.replaced != nil {
-		close(o.replaced)
-		o.replaced = nil
+	if len(o.elsewhere) > 0 {
 		g.waiterCount.Add(-1)
 	}
 	o.elsewhere = queues
 	if len(queues) > 0 {
-		o.replaced = make(chan struct{})
 		g.waiterCount.Add(1) // so that TryAcquire refuses, and each publish names its queues
 	}
+	g.wakeHeldLocked()
 }
 
-// awaitOtherNodes returns when no target of r is overfull elsewhere. The caller holds up no other publish meanwhile.
-func (g *Gate) awaitOtherNodes(ctx context.Context, r *Request) error {
-	for {
-		g.mu.Lock()
-		queues, replaced := g.overfull.elsewhere, g.overfull.replaced
-		g.mu.Unlock()
-		blocked := slices.ContainsFunc(r.Targets, func(id model.QueueID) bool {
-			_, found := slices.BinarySearch(queues, id)
-			return found
-		})
-		if !blocked {
-			return nil
-		}
-		if r.FailFast || r.Yields {
-			return errtext.Errorf("%w: %w", backend.ErrWouldBlock, errOverfull)
-		}
-		if _, changed := chans.Await(ctx, replaced); !changed {
-			return errtext.Errorf("%w: %w", errOverfull, ctx.Err())
-		}
+// holdsLocked reports whether a publish must wait because one of its targets is overfull elsewhere.
+func (o *overfull) holdsLocked(targets []model.QueueID, handler bool) bool {
+	named := func(id model.QueueID) bool {
+		_, found := slices.BinarySearch(o.elsewhere, id)
+		return found
 	}
+	return (!handler || named(noReserve)) && slices.ContainsFunc(targets, named)
 }

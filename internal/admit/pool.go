@@ -58,7 +58,7 @@ func (g *Gate) reportToPool() {
 	var change int64
 	p.mu.Lock()
 	if m.pool.Load() == p {
-		usage := m.messages.Load() + m.bodies.Load() + m.remembered()
+		usage := m.used()
 		change = usage - m.pooled.Swap(usage)
 		p.used.Add(change)
 	}

@@ -23,6 +23,7 @@
 //   - largebodies.go: reading a large delivery for a server, within the budget of package outbound
 //   - unacked.go: the ack deadline of a delivery, for the AMQP listener
 //   - awaited.go: counting the waits for queues that are not declared
+//   - handlers.go: the context of a handler, whose publishes pass the limits
 //   - localview.go: queries that must answer without a quorum
 //   - within.go: waiting with a context for a call that takes none; saying why a wait has ended
 //   - query.go, stats.go: browsing and status; statistics and health

@@ -156,10 +156,11 @@ func (t *tally) record(note func()) {
 // branch is one command of a fan-out, which is a publication whose targets are in several replicas. It has one target, or all targets that
 // share a Raft group.
 type branch struct {
-	tally   *tally
-	targets []model.QueueID
-	replica *replica.Replica  // of the targets; nil: they are gone
-	body    *model.Compressed // as in publication
+	tally       *tally
+	targets     []model.QueueID
+	replica     *replica.Replica  // of the targets; nil: they are gone
+	body        *model.Compressed // as in publication
+	usesReserve bool              // likewise
 }
 
 // split returns the branches of the publication.
@@ -223,6 +224,12 @@ func (br *branch) Durable() bool { return true }
 
 // Early implements localengine.Early.
 func (br *branch) Early() bool { return true }
+
+// UseReserve is like that of the publication.
+func (br *branch) UseReserve() { br.usesReserve = true }
+
+// Moves implements storage.Mover.
+func (br *branch) Moves() bool { return br.usesReserve }
 
 // Confirmed is that of the publication.
 func (br *branch) Confirmed() bool { return br.tally.p.early }

@@ -78,7 +78,7 @@ func (b *Broker) largestInMemory() (queue string, bytes int64) {
 			for _, q := range state.Order {
 				name, usage := q.Def.DeclaredName(), q.MemoryUsage()
 				sums[name] += usage.Messages + usage.IDs - usage.Done
-				if r.Log.InMemory() {
+				if r.Log.HoldsBodies() {
 					sums[name] += q.Stats().Bytes
 				}
 				if sums[name] > bytes {

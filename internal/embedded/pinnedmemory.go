@@ -25,7 +25,7 @@ func (b *Broker) pinnedMemory(m *backend.MemoryStats) []backend.PinnedMemory {
 	for _, r := range b.Replicas.All() {
 		r.State.Look(func(state *machine.Machine) {
 			for _, q := range state.Order {
-				for use, bytes := range q.Pinned(r.Log.InMemory()) {
+				for use, bytes := range q.Pinned(r.Log.HoldsBodies()) {
 					uses[use].Bytes += bytes
 					if bytes <= largest[use] {
 						continue

@@ -54,6 +54,7 @@ type publication struct {
 	fromAMQP     bool                  // see backend.ForAMQP
 	reserved     bool                  // it holds a reservation for a full queue; owned by the goroutine that has p
 	early        bool                  // it is the copy in an earlyPublish
+	usesReserve  bool                  // it is a handler's, and a low disk has refused it once
 	abandoned    atomic.Bool           // set under mu: body and headers belong to the caller again
 	mu           sync.Mutex            // guards body and headers when they are read again after submit
 }
@@ -103,6 +104,12 @@ func (p *publication) Durable() bool { return true }
 
 // Early implements localengine.Early.
 func (p *publication) Early() bool { return true }
+
+// UseReserve lets a low disk take p, see commandlog.Log.Propose.
+func (p *publication) UseReserve() { p.usesReserve = true }
+
+// Moves implements storage.Mover.
+func (p *publication) Moves() bool { return p.usesReserve }
 
 // Confirmed reports that the publisher gets its confirm without waiting for Done, see engine.Proposal.
 func (p *publication) Confirmed() bool { return p.early }
@@ -373,6 +380,7 @@ func (p *publication) start(ctx context.Context, before *memoryRun) error {
 		p.idNumber = p.broker.lastID.Add(1)
 	}
 	p.began = 0
+	p.usesReserve = false
 	p.fromAMQP = isFromAMQP(ctx, &p.message)
 	if p.Yields() && p.broker.Replicas.MayHaveFullOwner() && p.waitsForOwner() {
 		return backend.ErrWouldBlock
@@ -421,8 +429,7 @@ func (p *publication) waitsForOwner() bool {
 // acquire waits until the in-flight limit has room for p.
 func (p *publication) acquire(ctx context.Context) error {
 	targets, _ := p.broker.route(&p.message, p.id(), p.few[:0]) // findReplica reports the error
-	r, relayed := p.owner.(*relayedPublish)
-	return p.broker.awaitGate(ctx, admit.Request{Bytes: p.cost(), Targets: targets, FailFast: p.failFast, Yields: relayed && !r.mayBlock})
+	return p.broker.awaitGate(ctx, admit.Request{Bytes: p.cost(), Targets: targets, FailFast: p.Yields()})
 }
 
 // awaitGate waits until the gate admits a publish. The gate knows only the queues that this node stores, so in an outage the hosts of the
@@ -435,6 +442,7 @@ func (b *Broker) awaitGate(ctx context.Context, request admit.Request) error {
 		}
 		return r.Stats.FailsAtHost(ctx, id) || ctx.Err() != nil // a short deadline must not let a publish into a failing queue
 	})
+	request.ToLocal = b.Replicas.HasLocalQueues() && slices.ContainsFunc(request.Targets, b.Routes.Load().IsLocal)
 	return b.Gate.Await(ctx, request)
 }
 

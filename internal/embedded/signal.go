@@ -74,7 +74,7 @@ func (b *Broker) signalInQueue(ctx context.Context, s *backend.JobSignal, value 
 	}
 	if fate == model.SignalKept && !t.Final() {
 		how = commandlog.DurablyEarly
-		if b.Gate.MemoryFull() {
+		if b.Gate.MemoryFullFor(b.Guard.Shield(ctx)) {
 			return false, errNoRoomForSignal
 		}
 		if err := refuseDeadLetter(ctx, holder, s.Queue, &t); err != nil {

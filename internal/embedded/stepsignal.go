@@ -87,7 +87,7 @@ func (x *stepSignal) locate(ctx context.Context, parking *replica.Replica) (mode
 // store proposes the signal. At a limit of memory or disk it still proposes it, since one that is repeated or ends a wait is accepted.
 func (x *stepSignal) store(ctx context.Context, r *replica.Replica) (again bool, _ error) {
 	c, full := x.command, errNoRoomForSignal
-	c.NoRoom = x.broker.Gate.MemoryFull()
+	c.NoRoom = x.broker.Gate.MemoryFullFor(x.broker.Guard.Shield(ctx))
 	a, err := r.Log.Call(ctx, commandlog.Durably, c.AppendTo)
 	if commandlog.RefusedForSpace(err) {
 		full = err

@@ -176,6 +176,9 @@ func (tx *transaction) try(ctx context.Context) (again bool, err error) {
 			return false, err
 		}
 	}
+	if tx.ack.replica != nil { // a low disk must take it from any consumer
+		ctx = backend.ForHandler(ctx)
+	}
 	answer, err := tx.replica.Log.Call(ctx, commandlog.DurablyEarly, tx.appendTo)
 	switch {
 	case err != nil:

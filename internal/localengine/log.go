@@ -184,5 +184,18 @@ func (l *Log) Refuse() { l.closed.Store(true) }
 // Store returns the write-ahead log behind l.
 func (l *Log) Store() *storage.Log { return l.e.store }
 
+// HeldBytes returns the size of the records that the machine refers to. Only its Apply may call it.
+func (l *Log) HeldBytes() int64 {
+	l.e.bodies.flush()
+	return l.e.store.LiveBytes()
+}
+
+// HasReserve reports whether handlers may still publish below the watermark. They leave room for the next checkpoint, and half of the space
+// that acks need.
+func (l *Log) HasReserve() bool {
+	stats := l.e.store.Stats()
+	return stats.Low && !stats.Full && stats.Free-l.e.size.Load() >= min(l.e.low.MinFree, defaultMinFree)/2
+}
+
 // InMemory reports whether the engine has no directory, so that all its records take heap.
 func (l *Log) InMemory() bool { return l.e.inMemory }

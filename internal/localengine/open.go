@@ -35,6 +35,7 @@ const (
 	defaultCheckpointBytes = 64 << 20
 	defaultMinFree         = 64 << 20
 	memorySegmentBytes     = 1 << 20
+	minMemorySegmentBytes  = 128 << 10
 	memoryCheckpointBytes  = 4 << 20
 )
 
@@ -140,6 +141,9 @@ func Open(ctx context.Context, dir string, opts Options) (*Engine, error) {
 		opts.MinFreeDisk = -1
 		if opts.SegmentBytes == 0 {
 			opts.SegmentBytes = memorySegmentBytes
+			if opts.CacheBytes > 0 { // Spare segments and garbage take the place of the cache in the memory limit.
+				opts.SegmentBytes = min(max(opts.CacheBytes/4, minMemorySegmentBytes), memorySegmentBytes)
+			}
 		}
 		if opts.CheckpointBytes == 0 {
 			opts.CheckpointBytes = memoryCheckpointBytes

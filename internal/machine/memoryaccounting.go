@@ -42,6 +42,7 @@ type memoryTracker struct {
 	pending int64             // the memory of the pending frees at that time
 
 	reclassified []backlogChange // since the last BacklogChanges
+	holdsBodies  bool            // see HoldBodies
 }
 
 type backlogChange struct {
@@ -85,7 +86,7 @@ func (m *Machine) MemoryChange() (change model.MemoryUsage) {
 		change = change.Plus(now.Minus(q.memory.usage))
 		q.memory.usage = now
 		q.memory.stale = false
-		m.memory.classify(q, q.backlogClass())
+		m.memory.classify(q, q.backlogClass(m.memory.holdsBodies))
 		m.memory.stale[i] = nil
 	}
 	m.memory.stale = m.memory.stale[:0]
@@ -99,8 +100,19 @@ func (m *Machine) MemoryChange() (change model.MemoryUsage) {
 	return change
 }
 
-func (q *Queue) backlogClass() model.BacklogClass {
-	large := q.Def.Transient && q.ready.Bytes()+q.ledger.Bytes()+q.delayedBytes+q.dyingBytes >= model.LongBacklogBytes
+// HoldBodies says that the log of m is in memory. A backlog is then long by its bytes too, as that of a transient queue is.
+func (m *Machine) HoldBodies() { m.memory.holdsBodies = true }
+
+// ChangedQueues returns the queues that the next MemoryChange will measure. The slice is valid until then.
+func (m *Machine) ChangedQueues() []*Queue { return m.memory.stale }
+
+// Bytes returns the size of all messages of q.
+func (q *Queue) Bytes() int64 {
+	return q.ready.Bytes() + q.ledger.Bytes() + q.delayedBytes + q.dyingBytes
+}
+
+func (q *Queue) backlogClass(holdsBodies bool) model.BacklogClass {
+	large := (holdsBodies || q.Def.Transient) && q.Bytes() >= model.LongBacklogBytes
 	switch {
 	case q.Size() < model.LongBacklogMessages && !large:
 		return model.BacklogShort

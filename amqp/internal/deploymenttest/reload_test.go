@@ -208,9 +208,9 @@ func TestVHostsShareTheMemoryLimit(t *testing.T) {
 	}
 	root, shop := s.VHost("/").Broker, s.VHost("shop").Broker
 	first := fill(shop)
-	require.Greater(t, first*len(m.Body), limit*2/3, "one virtual host may use what the others leave")
+	require.Greater(t, first*len(m.Body), limit/3, "the share of a queue is half of what all virtual hosts leave")
 	require.LessOrEqual(t, (first+fill(root))*len(m.Body), limit)
-	alarm := regexp.MustCompile(`memory limit is reached.* vhost=shop queue=q queue_bytes=\d{8} `)
+	alarm := regexp.MustCompile(`memory limit is reached.* vhost=shop queue=q queue_bytes=\d{7} `)
 	testenv.Until(t, func() bool { return alarm.MatchString(s.logged()) })
 
 	waiting := make(chan error, 1)

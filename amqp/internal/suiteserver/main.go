@@ -8,7 +8,6 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -21,6 +20,7 @@ import (
 	"slices"
 	"strconv"
 	"sync/atomic"
+	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
@@ -122,12 +122,11 @@ func management(b *bourse.Broker, server *amqp.Server, impersonator *atomic.Bool
 
 // setAlarm raises the memory alarm by filling the broker's memory, or clears it by freeing that memory.
 func setAlarm(ctx context.Context, b *bourse.Broker, on bool) error {
-	ballast := bourse.Queue{Name: "suiteserver.ballast", Transient: true}
+	ballast := bourse.Queue{Name: "suiteserver.ballast"} // a transient queue would block only its own publishers
 	if !on {
 		return b.Delete(ctx, ballast)
 	}
-	body := make([]byte, 64<<10)
-	_, _ = rand.Read(body) // it never fails
+	heavy := bourse.Message{RoutingKey: ballast.Name, Delay: time.Hour, TTL: 2 * time.Hour} // these fields take memory
 	err := b.Declare(ctx, ballast)
 	filling, stop := context.WithCancel(ctx)
 	defer stop()
@@ -141,7 +140,7 @@ func setAlarm(ctx context.Context, b *bourse.Broker, on bool) error {
 		stop()
 	}()
 	for err == nil {
-		_, err = b.Enqueue(filling, ballast.Name, bourse.Message{Body: body})
+		err = b.PublishBatch(filling, slices.Repeat([]bourse.Message{heavy}, 1000))
 	}
 	if full() {
 		return nil

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
@@ -66,6 +67,24 @@ func (l *Log) AwaitSpace(ctx context.Context) error {
 		return cmp.Or(l.env.CheckOpen(), errtext.Errorf("%w: %w", engine.ErrDiskFull, ctx.Err()))
 	}
 	return nil
+}
+
+// reserveUser is a proposal that a handler may make.
+type reserveUser interface {
+	storage.Impatient
+	// UseReserve makes it a storage.Mover.
+	UseReserve()
+}
+
+// grantReserve is called for a proposal that a low disk has refused, and reports whether to propose it again. A handler whose publish fails
+// cannot ack its job, so the backlog would never drain. Its publish therefore counts as a move.
+func (l *Log) grantReserve(p engine.Proposal) bool {
+	user, ok := p.(reserveUser)
+	if !ok || user.Patience() == nil || !backend.IsForHandler(user.Patience()) || l.local != nil && !l.local.HasReserve() {
+		return false
+	}
+	user.UseReserve()
+	return true
 }
 
 // historyTimeout limits how long a refused command waits for the space of the history.

@@ -90,6 +90,9 @@ func (l *Log) Number() uint64 { return l.number }
 // InMemory reports whether the log is in memory, so that its messages are lost when it closes.
 func (l *Log) InMemory() bool { return l.kind != Stored }
 
+// HoldsBodies reports whether the bodies count against the memory limit. That is also true of the log of a broker in memory.
+func (l *Log) HoldsBodies() bool { return l.InMemory() || l.local != nil && l.local.InMemory() }
+
 // IsLocal reports whether the log holds the local queues of a node, which may be another one.
 func (l *Log) IsLocal() bool { return l.kind == Local }
 

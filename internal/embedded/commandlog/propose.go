@@ -75,11 +75,18 @@ func (p *proposal) Done(engine.Answer, error) {}
 // PendingCall is a proposed command whose answer the caller wants.
 type PendingCall struct {
 	proposal
-	ctx    context.Context
-	answer engine.Answer
-	err    error
-	done   chan struct{} // closed by Done
+	ctx         context.Context
+	answer      engine.Answer
+	err         error
+	done        chan struct{} // closed by Done
+	usesReserve bool
 }
+
+// UseReserve implements reserveUser.
+func (p *PendingCall) UseReserve() { p.usesReserve = true }
+
+// Moves implements storage.Mover.
+func (p *PendingCall) Moves() bool { return p.usesReserve || p.proposal.Moves() }
 
 // Patience implements storage.Impatient.
 func (p *PendingCall) Patience() context.Context { return p.log.env.Guard.Shield(p.ctx) }
@@ -135,6 +142,9 @@ func (l *Log) PostAs(how Durability, encode Encoder) error {
 func (l *Log) Propose(p engine.Proposal) error {
 	err := l.engine.Propose(p)
 	if err != nil && refusedForBytes(err) && l.awaitHistory(p) {
+		err = l.engine.Propose(p)
+	}
+	if err != nil && refusedForBytes(err) && l.grantReserve(p) {
 		err = l.engine.Propose(p)
 	}
 	return l.OrGone(err)

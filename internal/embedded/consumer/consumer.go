@@ -86,6 +86,7 @@ type replicaSide struct {
 	lastTag     uint64             // of the last delivery that was staged
 	window      int32              // what its window adds to Set.totalPrefetch
 	attach      attachState
+	gone        error // replaces ErrQueueGone; nil unless the broker deletes the queue for a reason of its own
 	proxy       proxyState
 
 	newestUnsynced engine.Ref // the highest Ref among its deliveries that were not durable; 0 if it is not in Set.unsynced

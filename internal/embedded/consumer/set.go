@@ -2,9 +2,11 @@ package consumer
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"sync/atomic"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/embedded/brokerenv"
@@ -85,8 +87,20 @@ func (s *Set) removeLocked(c *Consumer) {
 
 // endLocked ends a consumer that the machine has removed, or will remove, without a detach command.
 func (s *Set) endLocked(c *Consumer, err error) {
+	if c.inSet.gone != nil && errors.Is(err, engine.ErrQueueGone) {
+		err = c.inSet.gone
+	}
 	c.end(err)
 	s.removeLocked(c)
+}
+
+// ExplainDeletionLocked sets the error that the consumers of a queue get when it is deleted. why must match ErrQueueGone.
+func (s *Set) ExplainDeletionLocked(id model.QueueID, why error) {
+	for _, c := range s.byID {
+		if c.queue.ID == id {
+			c.inSet.gone = why
+		}
+	}
 }
 
 // EndWhereLocked ends the consumers for whose IDs ends returns true. It proposes nothing: the machine must lose them in some other way, for

@@ -44,6 +44,9 @@ func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	r.State.CopyClockLocked()
 	r.memory.measureLocked(m)
 	r.memory.countBodiesLocked(bodies)
+	if local := r.Log.Local(); local != nil && local.InMemory() {
+		r.memory.countLogLocked(m, local)
+	}
 	if r.env.History.Exists() {
 		r.memory.countCommands(entries)
 	}

@@ -61,6 +61,7 @@
 //   - flowsteps.go: released steps on their way to a queue and in it; room for more
 //   - backup.go, backupremote.go: the state at one moment for a backup, on this node or at a host
 //   - stats.go, memoryusage.go: statistics; reporting to the memory limit
+//   - shares.go: queues in memory that are beyond their shares of that limit
 //   - groupstats.go, configuredgroups.go: the statistics of message groups; those that are paused or have limits
 //   - problemwatch.go: the problems that queues show, and their warnings in the log
 //   - noworker.go: the problem of a queue whose due jobs have no worker

@@ -39,6 +39,8 @@ type Hooks struct {
 	Deposed func(*Replica)
 	// NameWorker returns JobProblem.Worker for a consumer of a queue or shard. It is called without the lock.
 	NameWorker func(queue string, consumer model.ConsumerID) string
+	// ConsumerStuck deletes an exclusive queue, see shareWatch. It is called without the lock, and does not wait for the result.
+	ConsumerStuck func(model.QueueID)
 	// DeleteEnding deletes a queue if it is ending, and waits for that.
 	DeleteEnding func(context.Context, model.QueueID) error
 	// FlushDeadLetters returns when each dead letter so far has been proposed to its targets, or is waiting for a retry.

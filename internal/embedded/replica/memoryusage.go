@@ -2,6 +2,7 @@ package replica
 
 import (
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -9,16 +10,24 @@ import (
 // memoryAccount reports the memory of a replica to the broker's memory limit. The replica lock guards it.
 type memoryAccount struct {
 	env      *Env
-	inMemory bool // the log is in memory, so it has no checkpoints
+	inMemory bool       // the log is in memory, so it has no checkpoints
+	shares   shareWatch // used only if inMemory
 
 	reported model.MemoryUsage // the sum of all changes so far
 	bodies   int64             // the part of reported that the engine needs for its references to bodies
+	held     int64             // what was reported for the log of a broker in memory
 
 	classes map[model.QueueID]model.BacklogClass // as reported, without the short backlogs
 }
 
 // measureLocked reports what has changed in m.
 func (a *memoryAccount) measureLocked(m *machine.Machine) {
+	if a.inMemory {
+		m.HoldBodies()
+		for _, q := range m.ChangedQueues() {
+			a.shares.weighLocked(q)
+		}
+	}
 	a.addLocked(m.MemoryChange())
 	m.BacklogChanges(a.classifyLocked)
 }
@@ -27,6 +36,7 @@ func (a *memoryAccount) classifyLocked(id model.QueueID, class model.BacklogClas
 	a.env.Gate.Reclassify(id, a.classes[id], class)
 	if class == model.BacklogShort {
 		delete(a.classes, id)
+		a.shares.forgetLocked(id)
 		return
 	}
 	if a.classes == nil {
@@ -63,9 +73,22 @@ func (a *memoryAccount) countBodiesLocked(bodies engine.Bodies) {
 	}
 }
 
+// countLogLocked reports the change in the log of a broker in memory. The history of jobs is left out, since it makes room for publishes.
+func (a *memoryAccount) countLogLocked(m *machine.Machine, log *localengine.Log) {
+	m.HoldBodies()
+	a.holdLocked(max(log.HeldBytes()-a.reported.HistoryBytes, 0))
+}
+
+func (a *memoryAccount) holdLocked(bytes int64) {
+	a.env.Gate.AddTransient(bytes - a.held)
+	a.held = bytes
+}
+
 // releaseLocked subtracts all the usage that was reported, because the machine is closed or replaced.
 func (a *memoryAccount) releaseLocked() {
 	a.bodies = 0
+	a.holdLocked(0)
+	a.shares.forgetAllLocked()
 	a.addLocked(model.MemoryUsage{}.Minus(a.reported))
 	for id := range a.classes {
 		a.classifyLocked(id, model.BacklogShort)

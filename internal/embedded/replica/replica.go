@@ -159,7 +159,7 @@ func assemble(env *Env, m *machine.Machine, log *commandlog.Log, base *Replica) 
 	r.problems = problemWatch{core: c, consumers: r.Consumers}
 	r.problems.noWorker = noWorkerWatch{core: c, created: env.Now(), watchLocked: r.problems.watchLocked}
 	r.Stats = Stats{core: c, backpressure: &r.Backpressure, problems: &r.problems}
-	r.memory = memoryAccount{env: env, inMemory: log.InMemory()}
+	r.memory = memoryAccount{env: env, inMemory: log.InMemory(), shares: shareWatch{core: c, consumers: r.Consumers}}
 	return r
 }
 

@@ -59,7 +59,7 @@ func (l *localQueues) defers(cmd []byte) bool {
 	if kind == model.CmdEnqueue && slices.ContainsFunc(targetsOf(cmd), l.isUnplaced) {
 		return true
 	}
-	return kind.HoldsMessage() && l.set.env.Gate.MemoryFull()
+	return kind.HoldsMessage() && l.set.env.Gate.RefusesOtherNodes()
 }
 
 func (l *localQueues) isUnplaced(id model.QueueID) bool { return uint64(id) >= l.placed.Load() }
@@ -246,6 +246,11 @@ func retireExclusive(id model.QueueID) commandlog.Encoder {
 	return func(dst []byte, _ model.Instant) []byte {
 		return machine.AppendRetire(dst, 0, id, machine.DeleteNoConsumers, 0)
 	}
+}
+
+// endStuck deletes an exclusive queue whose consumer is stuck. After an error its replica asks again.
+func (rs *Set) endStuck(id model.QueueID) {
+	_ = rs.First.Log.PostAs(commandlog.LazilyEvenIfFull, retireExclusive(id))
 }
 
 func (o localOwner) HasLease() bool { return !o.self.mayBeStale() }

@@ -20,8 +20,10 @@ func (m *clusterNode) exchangeOverfull() {
 	gate := &m.env.Gate
 	defer gate.SetOverfullElsewhere(nil)
 	for ok && m.env.Running.Err() == nil {
-		isLocal := m.env.Routes.Load().IsLocal // The senders to such a queue have their own backpressure.
-		others.ReportOverfull(slices.DeleteFunc(gate.Overfull(), isLocal))
+		// A local queue is named only beyond its own share. At the limit of its node, the senders have their own backpressure.
+		named := append(slices.DeleteFunc(gate.Overfull(), m.env.Routes.Load().IsLocal), gate.BeyondShare()...)
+		slices.Sort(named)
+		others.ReportOverfull(named)
 		queues, changed := others.OverfullElsewhere()
 		gate.SetOverfullElsewhere(queues)
 		select {

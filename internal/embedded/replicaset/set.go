@@ -72,6 +72,7 @@ func New(env *replica.Env, e engine.Engine, rerouted func()) *Set {
 	env.Mode = rs.Mode
 	env.On.TopologyChanged = rs.changed
 	env.On.QueueEnding = rs.Expirer.Add
+	env.On.ConsumerStuck = rs.endStuck
 	env.On.Leading = rs.wake
 	env.On.DeleteEnding = rs.Expirer.deleteUnlessStalled
 	env.On.Deposed = func(base *replica.Replica) {

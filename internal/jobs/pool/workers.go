@@ -181,7 +181,7 @@ func (ws *Workers) newWork(ctx, safe context.Context, a Assignment, shared *slot
 		return nil, a.Describe(ws.drained())
 	}
 	w := &Work{
-		Workers: ws, Assignment: a, ctx: safe, values: context.WithoutCancel(ctx), slots: shared,
+		Workers: ws, Assignment: a, ctx: safe, values: backend.ForHandler(context.WithoutCancel(ctx)), slots: shared,
 		canceled: make(chan struct{}), closing: make(chan struct{}), signal: make(backend.Signal, 1),
 	}
 	w.collector = w.newCollector()

@@ -18,7 +18,7 @@ import (
 )
 
 func TestTryPublishAtTheMemoryLimit(t *testing.T) {
-	queues := []bourse.Declaration{bourse.Queue{Name: "q", Transient: true}}
+	queues := []bourse.Declaration{bourse.Queue{Name: "q"}}
 	opts := bourse.Options{MemoryLimit: 8 << 20, Compression: bourse.CompressOff}
 	brokertest.Bubble(t, opts, queues, func(t *testing.T, b *bourse.Broker) {
 		m, stored := bourse.Message{RoutingKey: "q", Body: make([]byte, 64<<10)}, 0

@@ -2,7 +2,7 @@ package api_test
 
 // Goal: the memory that Options.MemoryLimit counts stays below it, apart from publishes in flight. Above the limit, publishers block in
 // order and resume when there is room, and no other call blocks. Method: in a synctest bubble the test can tell that a publisher is
-// blocked. The smallest limit is filled with large transient bodies or with a long backlog. Other tests sample the statistics while
+// blocked. The smallest limit is filled with large bodies in memory or with a long backlog. Other tests sample the statistics while
 // publishers and consumers run concurrently.
 
 import (
@@ -40,19 +40,19 @@ func narrow(t *testing.T, test func(t *testing.T, b *bourse.Broker), ds ...bours
 			require.NoError(t, b.Close())
 			require.Zero(t, accountedBytes(b), "of a closed broker")
 		}()
-		require.NoError(t, b.Declare(ctx, append(ds, bourse.Queue{Name: "t", Transient: true}, bourse.Queue{Name: "d"})...))
+		require.NoError(t, b.Declare(ctx, append(ds, bourse.Queue{Name: "t"}, bourse.Queue{Name: "d"})...))
 		test(t, b)
 	})
 }
 
-// stuff fills the memory with numbered transient messages.
+// stuff fills the memory with numbered messages.
 func stuff(t *testing.T, b *bourse.Broker, queue string) int {
 	t.Helper()
 	for n := range 100 {
 		copy(quarterBody, strconv.Itoa(n)+" ")
 		done := make(chan error, 1)
 		late, cancel := context.WithTimeout(ctx, time.Second)
-		go func() { done <- b.Publish(late, bourse.Message{RoutingKey: queue, Body: quarterBody, Transient: true}) }()
+		go func() { done <- b.Publish(late, bourse.Message{RoutingKey: queue, Body: quarterBody}) }()
 		err := <-done
 		cancel()
 		if err != nil {
@@ -90,7 +90,7 @@ func TestMemoryLimitWaits(t *testing.T) {
 		m := inspect.Stats(t, b).Memory
 		require.EqualValues(t, leastMemory, m.Limit)
 		require.GreaterOrEqual(t, m.Transient, int64(6*quarter))
-		require.Less(t, m.Transient, int64(6*quarter+10_000))
+		require.Less(t, m.Transient, int64(6*quarter*17/16+10_000), "the log knows sizes to within a sixteenth")
 		require.Zero(t, m.Pending)
 		require.LessOrEqual(t, m.Used, m.Limit)
 		require.Equal(t, m.Used, m.Waiting+m.Transient+m.IDs+m.Pending+m.Cached+m.ReadAhead)
@@ -115,6 +115,7 @@ func TestMemoryLimitWaits(t *testing.T) {
 		for range 5 {
 			getAndAck(t, b, "t")
 		}
+		synctest.Wait() // for the acks
 		require.False(t, stuffed(b))
 		m = inspect.Stats(t, b).Memory
 		require.Zero(t, m.Waiting)
@@ -244,7 +245,7 @@ func TestMemoryLimitWakes(t *testing.T) {
 		"purge":  func(t *testing.T, b *bourse.Broker) { _, err := b.Purge(ctx, "t"); require.NoError(t, err) },
 		"delete": func(t *testing.T, b *bourse.Broker) { require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "t"})) },
 		"expiry": func(t *testing.T, b *bourse.Broker) {
-			require.NoError(t, b.Update(ctx, bourse.Queue{Name: "t", Transient: true, TTL: time.Second}))
+			require.NoError(t, b.Update(ctx, bourse.Queue{Name: "t", TTL: time.Second}))
 			<-time.After(time.Minute) // of the bubble
 		},
 		"ack up to": func(t *testing.T, b *bourse.Broker) {
@@ -266,7 +267,8 @@ func TestMemoryLimitWakes(t *testing.T) {
 	}
 	t.Run("overlay", func(t *testing.T) {
 		narrow(t, func(t *testing.T, b *bourse.Broker) {
-			stuff(t, b, "d")
+			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "d", Body: make([]byte, 2*quarter), Transient: true}))
+			stuff(t, b, "t")
 			require.EqualValues(t, 1, transientOverlays(b))
 			waiting := lingers(t, b, 1, publishing(b, "t", "waits"))
 			require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "d"}))
@@ -279,7 +281,7 @@ func TestMemoryLimitCloses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, MemoryLimit: leastMemory})
 		require.NoError(t, err)
-		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "t", Transient: true}, bourse.Queue{Name: "d"}))
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "t"}, bourse.Queue{Name: "d"}))
 		stuff(t, b, "t")
 		waiting := lingers(t, b, 1, publishing(b, "d", "waits"))
 		atomic := lingers(t, b, 2, func() error { return b.PublishAtomic(ctx, []bourse.Message{{RoutingKey: "d"}}) })

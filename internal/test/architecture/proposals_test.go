@@ -23,9 +23,9 @@ var optionalMethods = map[string]string{
 type needs struct{ methods, why string }
 
 var proposals = map[string]needs{
-	"embedded.publication":   {"Patience Early Wakes Confirmed Park AppendHead", "it adds data, and most publishers wait for it"},
+	"embedded.publication":   {"Patience Early Moves Wakes Confirmed Park AppendHead", "it adds data, and most publishers wait for it"},
 	"embedded.autoBatch":     {"Patience Early Wakes", "publishes in a single process"},
-	"embedded.branch":        {"Patience Early Confirmed Park AppendHead", "a publish to one of several logs; only the last answer wakes"},
+	"embedded.branch":        {"Patience Early Moves Confirmed Park AppendHead", "a publish to one of several logs; the last answer wakes"},
 	"replica.Waiter":         {"Patience Early", "a publish that has waited for room, which is too rare to be tuned"},
 	"proxy.receivedStream":   {"", "it goes only to a log in memory"},
 	"proxy.answeredProposal": {"", "it only stands in for a proposal that has ended"},

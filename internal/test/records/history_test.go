@@ -325,7 +325,7 @@ func TestHistoryIsTrimmedInMemory(t *testing.T) {
 		defer cancel()
 		var err error
 		for err == nil {
-			err = h.Publish(blocked, bourse.Message{RoutingKey: "quiet", Transient: true, Body: make([]byte, 16<<10)})
+			err = h.Publish(blocked, bourse.Message{RoutingKey: "quiet", Delay: time.Hour, TTL: 2 * time.Hour})
 		}
 		require.ErrorIs(h, err, bourse.ErrMemoryFull)
 		require.Empty(h, h.done())

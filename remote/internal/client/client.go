@@ -83,9 +83,9 @@ type Client struct {
 	changed      chan struct{} // closed and replaced when one of the fields above changes
 	lastID       uint64
 	requests     map[uint64]*request
-	budgets      [3]protocol.Budget                       // by request.class
-	reserved     map[protocol.Destination]protocol.Budget // see admitsLocked
-	room         chan struct{}                            // closed when a request leaves a budget; nil if nothing is waiting
+	budgets      [3]protocol.Budget                // by request.class
+	reserved     map[protocol.Lane]protocol.Budget // see admitsLocked
+	room         chan struct{}                     // closed when a request leaves a budget; nil if nothing is waiting
 	sender       *sender
 	broker       knownBroker
 	busiestQueue busiestQueue
@@ -99,7 +99,7 @@ var errNotYet = errors.New("no attempt has ended yet")
 func New(cfg Config) *Client {
 	c := &Client{
 		Config: cfg, guard: guard.Guard{Log: cfg.Log}, closing: make(chan struct{}), changed: make(chan struct{}),
-		connErr: errNotYet, since: time.Now(), requests: map[uint64]*request{}, reserved: map[protocol.Destination]protocol.Budget{},
+		connErr: errNotYet, since: time.Now(), requests: map[uint64]*request{}, reserved: map[protocol.Lane]protocol.Budget{},
 		shares: newCallShares(),
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())

@@ -35,6 +35,7 @@ type request struct {
 	share       share // of a call
 	reserved    bool  // it counts in Client.reserved
 	nonBlocking bool  // from TryPublish: fail instead of waiting for room
+	byHandler   bool  // see backend.ForHandler
 	mayDrop     bool  // it was sent without its Transient, so the server does not know that its queue need not exist
 
 	call    string // "" for a publish
@@ -65,6 +66,10 @@ type outcome interface {
 
 // submit registers r and sends it if there is a session. It blocks while too many requests are unanswered.
 func (c *Client) submit(ctx context.Context, r *request) error {
+	r.byHandler = backend.IsForHandler(ctx)
+	if r.byHandler && r.share == submitting { // the calls of that share may be waiting for this handler
+		r.share = 0
+	}
 	if err := c.takeSlot(ctx, r); err != nil {
 		return err
 	}
@@ -141,7 +146,7 @@ func (c *Client) roomLocked() <-chan struct{} {
 	return c.room
 }
 
-// admitsLocked reports whether the budgets have room for r. Half of the budget for publishes is a reserve, of which each destination may
+// admitsLocked reports whether the budgets have room for r. Half of the budget for publishes is a reserve, of which each lane may
 // use only a small part. Otherwise publishes that are blocked at a full queue could take the whole budget, and the handlers that drain that
 // queue could not publish.
 func (c *Client) admitsLocked(r *request) bool {
@@ -152,7 +157,7 @@ func (c *Client) admitsLocked(r *request) bool {
 	case watching:
 		return all.Admits(protocol.MaxWatches)
 	}
-	return below(all, 2) || below(all, 1) && below(c.reserved[protocol.DestinationOf(&r.message)], 256)
+	return below(all, 2) || below(all, 1) && below(c.reserved[protocol.LaneOf(&r.message, r.byHandler)], 256)
 }
 
 // below reports whether b is less than 1/share of the budget for publishes.
@@ -161,7 +166,7 @@ func below(b protocol.Budget, share int) bool {
 }
 
 func (c *Client) reserveLocked(r *request, change func(*protocol.Budget, int)) {
-	to := protocol.DestinationOf(&r.message)
+	to := protocol.LaneOf(&r.message, r.byHandler)
 	b := c.reserved[to]
 	change(&b, r.bytes)
 	if b.Count == 0 {
@@ -205,15 +210,20 @@ func (s *session) accepts(r *request) error {
 func (s *session) sendLocked(r *request) {
 	r.sent = true
 	class := s.classOfLocked(r)
+	call, publish := byte(protocol.FrameCall), byte(protocol.FramePublish)
+	if r.byHandler && slices.Contains(s.features, protocol.FeatureHandlers) {
+		call = protocol.FrameHandlerCall
+		publish = protocol.FrameHandlerPublish
+	}
 	if r.call != "" {
-		b := wire.AppendString(wire.AppendUvarint(s.link.BeginAs(class, protocol.FrameCall), r.id), r.call)
+		b := wire.AppendString(wire.AppendUvarint(s.link.BeginAs(class, call), r.id), r.call)
 		s.link.End(append(b, s.argumentsOf(r)...))
 	} else {
 		if r.message.Transient && r.sender == nil && slices.Contains(s.features, protocol.FeatureEarlyConfirms) {
 			r.mayDrop = !r.message.NeedsQueue() && !r.message.Mandatory
 			r.message.Transient = false // the message is relayed, and its sender does not learn when this session ends
 		}
-		s.link.End(protocol.AppendPublish(s.link.BeginAs(class, protocol.FramePublish), r.id, r.made, &r.message, r.payload))
+		s.link.End(protocol.AppendPublish(s.link.BeginAs(class, publish), r.id, r.made, &r.message, r.payload))
 	}
 	s.flush()
 }

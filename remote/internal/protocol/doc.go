@@ -16,6 +16,7 @@
 //   - flows.go: the calls of package flow
 //   - messages.go: publishes and deliveries
 //   - consumers.go: the commands of consumers, their events and their state
+//   - handlers.go: the requests of handlers, which pass the limits
 //   - pieces.go: which frames overtake large messages
 //   - leases.go: the calls of consumers that outlive their session
 //   - errors.go: the errors that package remote adds

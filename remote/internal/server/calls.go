@@ -76,7 +76,7 @@ func handleAdministration[A any](call protocol.Call[A, protocol.None], order ord
 	})
 }
 
-func (c *session) startCall(id uint64, name string, args []byte) error {
+func (c *session) startCall(id uint64, name string, args []byte, byHandler bool) error {
 	h, ok := handlers[name]
 	if !ok {
 		return link.Violation("unknown call %.64q", name)
@@ -108,7 +108,7 @@ func (c *session) startCall(id uint64, name string, args []byte) error {
 		c.workers.Go(func() { // ends with ctx at the latest
 			defer cancel(nil)
 			c.publisher.awaitMark(c, mark, publisherTimeout)
-			c.runCall(ctx, r, h, args)
+			c.runCall(ctx.of(byHandler), r, h, args)
 		})
 	}
 	if h.order == asPublish {

@@ -169,7 +169,7 @@ func (c *session) features() []string {
 }
 
 func allFeatures() []string {
-	named := []string{protocol.FeatureJobs, protocol.FeatureAMQP, protocol.FeaturePieces, protocol.FeatureGrace}
+	named := []string{protocol.FeatureJobs, protocol.FeatureAMQP, protocol.FeaturePieces, protocol.FeatureGrace, protocol.FeatureHandlers}
 	return slices.Concat(slices.Sorted(maps.Keys(protocol.Signatures)), named, protocol.SettingFeatures())
 }
 

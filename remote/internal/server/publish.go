@@ -31,9 +31,9 @@ type publisher struct {
 
 	stuckAt atomic.Uint64 // started + 1 at the time when a wait for the publisher last timed out
 
-	// blocked holds, by destination, the publishes that would block at a full queue where too many are waiting already. Each destination
-	// has a goroutine of its own, so that handlers can still publish elsewhere and thus drain that queue. It is guarded by session.mu.
-	blocked map[protocol.Destination][]decodedPublish
+	// blocked holds, by lane, the publishes that would block at the memory limit, or at a full queue where too many are waiting already.
+	// Each lane has a goroutine of its own, so that handlers can still publish and thus drain the backlog. It is guarded by session.mu.
+	blocked map[protocol.Lane][]decodedPublish
 }
 
 // submitter is the state of a goroutine that submits publishes. They share one context, which is replaced when it has been cancelled.
@@ -46,15 +46,17 @@ type submitter struct {
 
 type decodedPublish struct {
 	*request
-	m     model.Message
-	id    model.MessageID
-	stamp model.Stamp
+	m         model.Message
+	id        model.MessageID
+	stamp     model.Stamp
+	byHandler bool
 }
 
 type queuedPublish struct {
 	*request
-	frame []byte // nil for a transaction
-	call  func() // starts the transaction
+	frame     []byte // nil for a transaction
+	call      func() // starts the transaction
+	byHandler bool
 }
 
 // publishMark has a channel that is closed when that many publishes have been started.
@@ -63,12 +65,12 @@ type publishMark struct {
 	reached chan struct{}
 }
 
-func (c *session) queuePublish(id uint64, frame []byte) error {
+func (c *session) queuePublish(id uint64, frame []byte, byHandler bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r, err := c.admitLocked(id, publishing, len(frame))
 	if r != nil {
-		c.queueLocked(queuedPublish{request: r, frame: frame})
+		c.queueLocked(queuedPublish{request: r, frame: frame, byHandler: byHandler})
 	}
 	return err
 }
@@ -117,7 +119,7 @@ func (c *session) publishAll() {
 }
 
 func (c *session) publish(with *submitter, q queuedPublish) error {
-	d, in := decodedPublish{request: q.request}, wire.NewReader(q.frame)
+	d, in := decodedPublish{request: q.request, byHandler: q.byHandler}, wire.NewReader(q.frame)
 	d.id, d.stamp = protocol.DecodePublish(&in, &d.m)
 	if in.Err() != nil {
 		return link.Violation("malformed publish")
@@ -130,7 +132,7 @@ func (c *session) publish(with *submitter, q queuedPublish) error {
 	return nil
 }
 
-// submit hands d to the backend. Unless mayBlock is set, it returns false instead of blocking at a full queue or in an outage.
+// submit hands d to the backend. Unless mayBlock is set, it returns false instead of blocking at a full queue or at the memory limit.
 func (c *session) submit(with *submitter, d *decodedPublish, mayBlock bool) bool {
 	if with.ctx == nil || with.ctx.Err() != nil {
 		with.ctx, with.cancel = newRequestContext(c.calling)
@@ -151,7 +153,7 @@ func (c *session) submit(with *submitter, d *decodedPublish, mayBlock bool) bool
 	with.stamp.Sender = with.sender
 	id := model.MessageID{Instance: d.id.Instance, Number: d.id.Number, Stamp: &with.stamp}
 	d.m.Transient = d.m.Transient && !c.dropsTransient
-	pending := c.backend.Relay(with.ctx, d.m, id, mayBlock, d.request)
+	pending := c.backend.Relay(with.ctx.of(d.byHandler), d.m, id, mayBlock, d.request)
 	c.mu.Lock()
 	d.cancel = nil
 	d.pending = pending
@@ -163,10 +165,10 @@ func (c *session) submit(with *submitter, d *decodedPublish, mayBlock bool) bool
 	return pending != nil
 }
 
-// queueBlocked queues d behind the blocked publishes to its destination. If there are none it returns false, unless first is set, which
+// queueBlocked queues d behind the blocked publishes of its lane. If there are none it returns false, unless first is set, which
 // starts a new queue.
 func (c *session) queueBlocked(d *decodedPublish, first bool) bool {
-	p, to := &c.publisher, protocol.DestinationOf(&d.m)
+	p, to := &c.publisher, protocol.LaneOf(&d.m, d.byHandler)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	behind, open := p.blocked[to]
@@ -174,7 +176,7 @@ func (c *session) queueBlocked(d *decodedPublish, first bool) bool {
 		return false
 	}
 	if p.blocked == nil {
-		p.blocked = map[protocol.Destination][]decodedPublish{}
+		p.blocked = map[protocol.Lane][]decodedPublish{}
 	}
 	p.blocked[to] = append(behind, *d)
 	if !open {
@@ -183,7 +185,7 @@ func (c *session) queueBlocked(d *decodedPublish, first bool) bool {
 	return true
 }
 
-func (c *session) submitBlocked(to protocol.Destination) {
+func (c *session) submitBlocked(to protocol.Lane) {
 	for with, blocked := new(submitter), c.publisher.blocked; ; {
 		c.mu.Lock()
 		batch := blocked[to]
@@ -314,6 +316,14 @@ type requestContext struct{ context.Context }
 func newRequestContext(parent context.Context) (*requestContext, func(why error)) {
 	ctx, cancel := context.WithCancelCause(parent)
 	return &requestContext{ctx}, cancel
+}
+
+// of returns the context for the request of a handler or of another caller.
+func (c *requestContext) of(handler bool) context.Context {
+	if handler {
+		return backend.ForHandler(c)
+	}
+	return c
 }
 
 // Value hides the inner context. Otherwise package context would find it, and cancel derived contexts through it, always with

@@ -172,7 +172,7 @@ func TestVersions(t *testing.T) {
 		w := c.greet(protocol.Hello{Version: 2, OldestVersion: 1, Features: []string{"later"}})
 		require.NoError(t, w.Refusal)
 		want := append(slices.Sorted(maps.Keys(handlers)), protocol.FeatureJobs, protocol.FeatureAMQP, protocol.FeaturePieces)
-		want = append(want, protocol.FeatureGrace)
+		want = append(want, protocol.FeatureGrace, protocol.FeatureHandlers)
 		require.Equal(t, append(want, protocol.SettingFeatures()...), w.Features)
 		require.NoError(t, c.conn.Close())
 	})

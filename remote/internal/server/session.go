@@ -170,16 +170,16 @@ func (c *session) handle(kind byte, body []byte) error {
 	switch kind {
 	case protocol.FrameCommand:
 		return c.command(body)
-	case protocol.FramePublish:
+	case protocol.FramePublish, protocol.FrameHandlerPublish:
 		if err := c.checkLimits("publish"); err != nil {
 			return err
 		}
 		if id := r.Uvarint(); r.Err() == nil {
-			return c.queuePublish(id, r.Rest())
+			return c.queuePublish(id, r.Rest(), kind == protocol.FrameHandlerPublish)
 		}
-	case protocol.FrameCall:
+	case protocol.FrameCall, protocol.FrameHandlerCall:
 		if id, name := r.Uvarint(), r.String(); r.Err() == nil {
-			return c.startCall(id, name, r.Rest())
+			return c.startCall(id, name, r.Rest(), kind == protocol.FrameHandlerCall)
 		}
 	case protocol.FrameCancel:
 		id, why := r.Uvarint(), context.Canceled

@@ -17,6 +17,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // ownerFault begins a fault, and returns what ends it.
@@ -56,15 +59,10 @@ var ownerFaults = map[string]ownerFault{
 		return r.network.Heal
 	}, time.Second, true},
 	"full": {func(r *localRoom) func() {
-		r.declare(bourse.Queue{Name: "ballast"})
-		for full := false; !full; {
-			ctx, cancel := context.WithTimeout(r.ctx, time.Second)
-			_, err := r.owner.broker.Enqueue(ctx, "ballast", bourse.Message{Body: make([]byte, 256<<10)})
-			cancel()
-			full = err != nil
-			require.Equal(r.t, full, errors.Is(err, bourse.ErrMemoryFull), err)
-		}
-		return func() { r.ok(r.owner.broker.Delete(r.ctx, bourse.Queue{Name: "ballast"})) }
+		gate := &backend.PartsOf(r.owner.broker).Backend.(*embedded.Broker).Gate
+		ballast := model.MemoryUsage{Messages: gate.Limit() * 7 / 8} // as a long backlog of a replicated queue would take
+		gate.AddUsage(ballast)
+		return func() { gate.AddUsage(model.MemoryUsage{}.Minus(ballast)) }
 	}, 3 * time.Second, true},
 }
 
@@ -249,7 +247,7 @@ func TestOwnerOfLocalQueueKeepsItsMemoryLimit(t *testing.T) {
 				confirms <- r.sender.broker.PublishAsync(r.ctx, m)
 			}
 		}()
-		passes(time.Minute) // longer than a silent owner may take
+		passes(2 * time.Second) // not so long that the queue ends
 		require.Less(t, len(confirms), messages)
 		for _, in := range r.instances {
 			stats, err := in.broker.StatsContext(r.ctx)

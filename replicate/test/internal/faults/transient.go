@@ -118,9 +118,6 @@ func (r *run) checkTransient() string {
 	allWell := e.ends == 0 && !e.splits && every(r.members, func(m *member) bool { return e.fates[m] == survives })
 	for _, m := range filter(r.members, func(m *member) bool { return e.fates[m] == survives }) {
 		own := filter(events, func(event history.Event) bool { return event.Member == m.args.Member })
-		if slices.ContainsFunc(own, r.isFilledByVictim) {
-			continue
-		}
 		// A balancer leads the next connection to another node, and an exclusive queue does not move with its client.
 		moves := r.has(balanced) && slices.Contains(e.victims, m)
 		for _, event := range own {
@@ -137,17 +134,6 @@ func (r *run) checkTransient() string {
 		}
 	}
 	return ""
-}
-
-// isFilledByVictim reports whether a node says in e that the exclusive queue of a victim's AMQP client has filled its memory. That queue
-// has no limit, and grows until the node misses the client's heartbeats. The fault has then struck this node too.
-func (r *run) isFilledByVictim(e history.Event) bool {
-	if e.Kind != history.Log || !strings.Contains(e.Text, "the memory limit is reached") {
-		return false
-	}
-	return slices.ContainsFunc(r.current.victims, func(m *member) bool {
-		return strings.Contains(e.Text, fmt.Sprintf("queue=%s.%d.", app.AMQPInbox, m.process.args.Process))
-	})
 }
 
 // checkFastConfirms judges the events of a node that has kept its lease.

@@ -1,0 +1,176 @@
+package remote_test
+
+// Goal: handlers that publish drain their backlog at the limits of memory and disk, in the process and through a client, and memory stays
+// bounded. Method: in a synctest bubble, a broker is filled until a publisher blocks or fails, and only then gets its workers.
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/durable"
+	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/storage"
+)
+
+const leastMemory = 8 << 20
+
+var (
+	firstJob = bourse.Kind[[]byte]{Name: "first", Queue: "first", Codec: rawCodec{}}
+	nextJob  = bourse.Kind[[]byte]{Name: "next", Queue: "next", Codec: rawCodec{}}
+)
+
+// hereAndRemote runs test with a broker, and again with a client of one.
+func hereAndRemote(t *testing.T, opts func(*testing.T) bourse.Options, test func(t *testing.T, b *bourse.Broker)) {
+	for _, where := range []string{"embedded", "remote"} {
+		t.Run(where, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := brokertest.Open(t, opts(t))
+				if where == "remote" {
+					var err error
+					b, err = remotetest.Through(b, bourse.Options{})
+					require.NoError(t, err)
+					defer func() { _ = b.Close() }() // it reports the publishes that are still blocked
+				}
+				test(t, b)
+			})
+		})
+	}
+}
+
+func littleMemory(*testing.T) bourse.Options {
+	return bourse.Options{MemoryLimit: leastMemory, MaxPending: 8}
+}
+
+// publishUntilRefused returns how often m was stored, and the error that came then.
+func publishUntilRefused(b *bourse.Broker, m bourse.Message) (int, error) {
+	for n := range 1000 {
+		brief, cancel := context.WithTimeout(ctx, time.Second)
+		err := b.Publish(brief, m)
+		cancel()
+		if err != nil {
+			return n, err
+		}
+	}
+	return 1000, nil
+}
+
+func startWork(t *testing.T, b *bourse.Broker, queue string, h bourse.Handler) {
+	_, err := b.StartWork(ctx, queue, h, bourse.WorkOptions{Concurrency: 4})
+	require.NoError(t, err)
+}
+
+// publishingHandlers has each kind of handler, and each way in which one publishes m.
+func publishingHandlers(b *bourse.Broker, m bourse.Message) map[string]bourse.Handler {
+	return map[string]bourse.Handler{
+		"Publish":      func(ctx context.Context, _ *bourse.Delivery) error { return b.Publish(ctx, m) },
+		"PublishAsync": func(ctx context.Context, _ *bourse.Delivery) error { return b.PublishAsync(ctx, m).Wait(ctx) },
+		"PublishBatch": func(ctx context.Context, _ *bourse.Delivery) error { return b.PublishBatch(ctx, []bourse.Message{m}) },
+		"PublishAtomic": func(ctx context.Context, _ *bourse.Delivery) error {
+			return b.PublishAtomic(ctx, []bourse.Message{m})
+		},
+		"AckAndPublish": func(_ context.Context, d *bourse.Delivery) error { return d.AckAndPublish(context.Background(), m) },
+		"flow.Start": func(ctx context.Context, _ *bourse.Delivery) error {
+			_, err := flow.Start(ctx, b, flow.Flow{Steps: []flow.Step{flow.NewStep("only", nextJob, m.Body)}})
+			return err
+		},
+		"HandleMany": bourse.Mux(firstJob.HandleMany(bourse.Many{Size: 2}, func(ctx context.Context, jobs []bourse.Job[[]byte]) error {
+			return b.PublishBatch(ctx, slices.Repeat([]bourse.Message{m}, len(jobs)))
+		})),
+		"durable": bourse.Mux(firstJob.Handle(durable.Handler(func(ctx context.Context, r *durable.Run, _ []byte) error {
+			_, err := durable.Step(ctx, r, "enqueue", func(ctx context.Context) (bool, error) { return true, b.Publish(ctx, m) })
+			return err
+		}))),
+	}
+}
+
+func TestHandlersPublishAtEveryLimit(t *testing.T) {
+	const jobs = 20
+	lowDisk := func(t *testing.T) bourse.Options {
+		fs := new(storage.MemFS)
+		fs.SetCapacity(8 << 20)
+		e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: fs, SegmentBytes: 256 << 10, MinFreeDisk: 4 << 20})
+		require.NoError(t, err)
+		return bourse.Options{Engine: e}
+	}
+	next := bourse.Message{RoutingKey: "next", Body: brokertest.Noise(1, 16<<10)}
+	for limit, c := range map[string]struct {
+		opts func(*testing.T) bourse.Options
+		err  error
+	}{"memory": {littleMemory, bourse.ErrMemoryFull}, "disk": {lowDisk, bourse.ErrDiskFull}} {
+		for way := range publishingHandlers(nil, next) {
+			t.Run(limit+"/"+way, func(t *testing.T) {
+				hereAndRemote(t, c.opts, func(t *testing.T, b *bourse.Broker) {
+					require.NoError(t, b.Declare(ctx, bourse.JobQueue("first"), bourse.JobQueue("next")))
+					_, err := firstJob.SubmitBatch(ctx, b, make([][]byte, jobs))
+					require.NoError(t, err)
+					stored, err := publishUntilRefused(b, next)
+					require.ErrorIs(t, err, c.err)
+					outside := make(chan error, 1)
+					go func() { outside <- b.Publish(ctx, next) }() // ends with the broker
+					synctest.Wait()
+
+					startWork(t, b, "first", publishingHandlers(b, next)[way])
+					brokertest.Elapse(10 * time.Second)
+					require.EqualValues(t, jobs, brokertest.Stats(t, b, "first").Acked)
+					require.Equal(t, stored+jobs, brokertest.Stats(t, b, "next").Ready, "only the handlers have published")
+				})
+			})
+		}
+	}
+}
+
+// The first stage fills the reserve for handlers, and the later stages must still get through.
+func TestAPipelineDrainsWithinTwiceTheMemoryLimit(t *testing.T) {
+	const successors = 5
+	hereAndRemote(t, littleMemory, func(t *testing.T, b *bourse.Broker) {
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "a"}, bourse.Queue{Name: "b"}, bourse.Queue{Name: "c"}))
+		body := make([]byte, 32<<10)
+		jobs, err := publishUntilRefused(b, bourse.Message{RoutingKey: "a", Body: body})
+		require.ErrorIs(t, err, bourse.ErrMemoryFull)
+		forward := func(to string, n int) bourse.Handler {
+			return func(ctx context.Context, _ *bourse.Delivery) error {
+				return b.PublishBatch(ctx, slices.Repeat([]bourse.Message{{RoutingKey: to, Body: body}}, n))
+			}
+		}
+		startWork(t, b, "a", forward("b", successors))
+		brokertest.Elapse(time.Second)
+		require.InDelta(t, 2*leastMemory*15/16, inspect.Stats(t, b).Memory.Used, leastMemory/8)
+		startWork(t, b, "b", forward("c", 1))
+		brokertest.Elapse(time.Second)
+		require.LessOrEqual(t, inspect.Stats(t, b).Memory.Used, int64(2*leastMemory))
+		var done atomic.Int64
+		startWork(t, b, "c", func(context.Context, *bourse.Delivery) error {
+			done.Add(1)
+			return nil
+		})
+		brokertest.Elapse(time.Second)
+		require.EqualValues(t, jobs*successors, done.Load())
+	})
+}
+
+func TestHandlersLeaveTheDiskSpaceThatAcksNeed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := new(storage.MemFS)
+		fs.SetCapacity(8 << 20)
+		e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: fs, SegmentBytes: 256 << 10, MinFreeDisk: 4 << 20})
+		require.NoError(t, err)
+		b := brokertest.Open(t, bourse.Options{Engine: e}, bourse.Queue{Name: "q"})
+		brokertest.Send(t, b, "q", "endless")
+		require.NoError(t, b.WorkOne(ctx, "q", func(ctx context.Context, _ *bourse.Delivery) error {
+			for b.Publish(ctx, bourse.Message{RoutingKey: "q", Body: brokertest.Noise(1, 16<<10)}) == nil {
+			}
+			return nil
+		}, bourse.WorkOptions{}))
+		require.InDelta(t, 6<<20, fs.Used(), 1<<19)
+	})
+}
