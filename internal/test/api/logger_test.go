@@ -352,7 +352,7 @@ func TestLogRecordsDropped(t *testing.T) {
 	b := open(t, bourse.Options{Logger: slog.New(slowly{text, release})})
 	const strays = 3000
 	for i := range strays {
-		send(t, b, fmt.Sprint("stray", i), "x")
+		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: fmt.Sprint("stray", i), Transient: true}))
 	}
 	dropped := inspect.Stats(t, b).LogDropped
 	require.Greater(t, dropped, uint64(strays/2))
@@ -386,7 +386,7 @@ func TestLogHandlerPanics(t *testing.T) {
 	cramp(t, b)
 	barrierless := func() bool { return inspect.Stats(t, b).LogDropped > 0 }
 	testenv.Until(t, barrierless)
-	send(t, b, "mial", "x")
+	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "mial", Transient: true}))
 	require.NoError(t, b.Close())
 	lines := l.since()
 	require.Len(t, lines, 2)
