@@ -13,7 +13,6 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -70,7 +69,7 @@ func serve(dir string, ports [2]string) error {
 		access.Impersonate = impersonator.Load()
 		return access, err
 	}
-	server, err := amqp.NewServer(b, amqp.Options{Login: login, Product: "RabbitMQ", Version: "4.2.5", Logger: slog.Default()})
+	server, err := amqp.NewServer(b, amqp.Options{Login: login, Product: "RabbitMQ", Version: "4.2.5"})
 	if err != nil {
 		return err
 	}

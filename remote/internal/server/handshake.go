@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/credential"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/server/accept"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/auth"
 	"github.com/boursemq/bourse/remote/internal/link"
@@ -68,9 +69,7 @@ func (s *Server) accept(raw net.Conn, local bool) {
 
 // warnOfRefusal logs why a handshake has failed. It ignores port probes, and clients that hang up because another server was faster.
 func (s *Server) warnOfRefusal(conn net.Conn, err error) {
-	op, isOp := errors.AsType[*net.OpError](err)
-	hungUp := errors.Is(err, io.EOF) || isOp && (op.Op == "read" || op.Op == "write") && !op.Timeout()
-	if !hungUp && s.ctx.Err() == nil {
+	if !accept.HungUp(err) && s.ctx.Err() == nil {
 		s.refusals.Warn("a connection was refused", "address", addressOf(conn), "err", err)
 	}
 }
