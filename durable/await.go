@@ -34,8 +34,8 @@ func Await[T any](ctx context.Context, r *Run, name string, timeout time.Duratio
 // loop it has the index, while the signals keep their names. For signals of different types, let T be json.RawMessage.
 //
 // The wait consumes the signal that it returns, and that name can then be sent again. A signal that comes after the timeout is kept for the
-// next wait. A repeat of the value that was last consumed is taken for a resend, and stores nothing. So give distinct events an ID in their
-// value.
+// next wait. A repeat of the value that was last consumed stores nothing, and fails with ErrRepeated while the job waits for that signal.
+// So give distinct events an ID in their value.
 func AwaitAny[T any](
 	ctx context.Context, r *Run, name string, timeout time.Duration, signals ...string,
 ) (signal string, value T, err error) {

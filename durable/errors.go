@@ -41,6 +41,9 @@ var (
 
 // The errors with which Signal refuses a value. Each of them also matches bourse.ErrPrecondition.
 var (
+	// ErrRepeated means "already taken": the job has consumed this very value, and waits for the signal again. After a resend, treat it as
+	// success. A new event needs another value, such as one with an ID.
+	ErrRepeated = backend.ErrSignalRepeated
 	// ErrConflict means that the job already has the signal with another value. The first value wins.
 	ErrConflict = backend.ErrSignalConflict
 	// ErrTooLate means that the Await for the signal has timed out.

@@ -143,21 +143,6 @@ func TestValuesThatJSONDropsAreLogged(t *testing.T) {
 		})
 }
 
-func TestADroppedRepeatIsLogged(t *testing.T) {
-	logged(t, func(ctx context.Context, r *durable.Run) error {
-		if err := await(ctx, r, time.Hour); err != nil {
-			return err
-		}
-		return durable.Continue(ctx, r, 0)
-	}, func(t *testing.T, b *bourse.Broker, count func(string) int) {
-		enqueue(t, b, "job")
-		for _, warnings := range []int{0, 1, 1} {
-			require.NoError(t, durable.Signal(t.Context(), b, "orders", "job", "approval", true))
-			require.Equal(t, warnings, count("give its value an ID"))
-		}
-	})
-}
-
 func TestAWrongSignalCanBeReplacedAfterAReplay(t *testing.T) {
 	b := start(t, func(ctx context.Context, r *durable.Run) error { return await(ctx, r, time.Hour) })
 	signal := func(v any) error { return durable.Signal(t.Context(), b.Broker, "orders", "job", "approval", v) }

@@ -15,13 +15,15 @@ import (
 // signal is kept with the step.
 //
 // If Signal returns nil, the Await returns this value. The first value wins, and sending it again returns nil while the job is in its
-// queue. White space, escapes and the order of keys do not make it another value. Values above 4 KiB are compared as text, however, so
+// queue, or ErrRepeated if the job has consumed it and waits for that signal again.
+//
+// White space, escapes and the order of keys do not make it another value. Values above 4 KiB are compared as text, however, so
 // their keys must be in the same order. Another value is accepted once AwaitAny has consumed the first, after Continue, or in place of
 // one that the handler has failed to decode.
 //
 // Errors:
 //
-//   - ErrConflict, ErrTooLate and ErrDead, all of which match ErrPrecondition.
+//   - ErrRepeated, ErrConflict, ErrTooLate and ErrDead, all of which match ErrPrecondition.
 //   - ErrNotFound: the job has ended or never existed, or the queue does not exist.
 //   - An *InvalidError: the queue has no Queue.Status, a limit is exceeded, or bourse.JSON would refuse the value.
 //   - ErrMemoryFull and ErrDiskFull, at once, for a signal that would have to be kept. One that wakes its job is accepted at

@@ -34,6 +34,7 @@
 //   - jobs.go: the outcome of each publish; waiting for a job; finished jobs
 //   - jobsearch.go, jobfilter.go, jobbody.go: searching and erasing the records of jobs; which jobs match; searching their bodies
 //   - signals.go: the signals and values of package durable
+//   - jsonvalues.go: encoding the values of users, and finding the fields that JSON leaves out
 //   - flows.go, flowroom.go: the calls of package flow; those that wait at full queues
 //   - clients.go: acting for clients in other processes
 //   - leases.go, identity.go: the consumers of such clients, which outlive their server; telling brokers apart

@@ -16,6 +16,7 @@ import (
 var (
 	ErrSignalConflict = errtext.Wrap("bourse: the job has this signal with another value", engine.ErrPrecondition)
 	ErrSignalTooLate  = errtext.Wrap("bourse: the wait for this signal has timed out", engine.ErrPrecondition)
+	ErrSignalRepeated = errtext.Wrap("bourse: the job has already taken this value, and waits for another", engine.ErrPrecondition)
 	ErrSignalDead     = errtext.Wrap("bourse: the job is a dead letter; replay it first", engine.ErrPrecondition)
 )
 

@@ -28,8 +28,8 @@ var signalCommand = Command{
 meant as something else is refused, for example True, yes, 007 or the name of a file. Put -- before a negative number.
 
 The queue must have Queue.Status. A signal that the job does not await yet is kept. The first value wins, unless the
-job cannot decode it. Sending it again succeeds while the job is in its queue. The command returns when the signal is
-durable.
+job cannot decode it. Sending it again succeeds while the job is in its queue, unless the job has already taken that
+value and waits for another. The command returns when the signal is durable.
 `,
 	target: targetAPI,
 	run:    sendSignal,

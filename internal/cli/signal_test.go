@@ -73,6 +73,25 @@ func TestFailedStepsAndWaitsForSeveralSignals(t *testing.T) {
 	require.Regexp(t, `suspended\nacme +0 .* 1\n`, p.ok("groups", "orders", "acme"))
 }
 
+func TestSignalThatWasAlreadyTaken(t *testing.T) {
+	p := running(t, t.TempDir())
+	require.NoError(t, p.b.Declare(ctx, bourse.Queue{Name: "orders", Status: bourse.StatusMemory{Window: time.Hour}}))
+	require.NoError(t, p.b.Publish(ctx, bourse.Message{RoutingKey: "orders", ID: "17"}))
+	p.ok("signal", "orders", "17", "add", "1")
+	p.ok("signal", "orders", "17", "add", "1")
+	d, err := p.b.Get(ctx, "orders")
+	require.NoError(t, err)
+	require.NoError(t, durable.Handler(func(ctx context.Context, r *durable.Run, _ int) error {
+		_, _, _ = durable.AwaitAny[int](ctx, r, "first", time.Hour, "add")
+		_, _, err := durable.AwaitAny[int](ctx, r, "second", time.Hour, "add")
+		return err
+	})(ctx, 0, d))
+	p.fails("already taken", "signal", "orders", "17", "add", "1")
+	api := served(t, admin.Handler(p.b, admin.Options{}))
+	testBroker{t: t, at: api}.fails("already taken", "signal", "orders", "17", "add", "1")
+	p.ok("signal", "orders", "17", "add", "2")
+}
+
 func TestSignalInput(t *testing.T) {
 	p := running(t, t.TempDir())
 	ordertest.Fill(t, p.b, 0)

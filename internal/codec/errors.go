@@ -35,6 +35,7 @@ var Sentinels = []Sentinel{
 	{"unreadable", backend.ErrUnreadable}, {"noInbox", backend.ErrNoInbox}, {"cutOff", backend.ErrSessionLost},
 	{"wouldBlock", backend.ErrWouldBlock}, {"signalConflict", backend.ErrSignalConflict}, {"signalTooLate", backend.ErrSignalTooLate},
 	{"signalDead", backend.ErrSignalDead}, {"otherBroker", backend.ErrOtherBroker}, {"groupFull", backend.ErrGroupFull},
+	{"signalRepeated", backend.ErrSignalRepeated},
 
 	{"disconnected", backend.ErrDisconnected}, {"denied", backend.ErrDenied}, {"unsupported", backend.ErrUnsupported},
 	{"canceled", context.Canceled}, {"deadlineExceeded", context.DeadlineExceeded}, {"exist", fs.ErrExist}, {"notExist", fs.ErrNotExist},

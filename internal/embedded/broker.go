@@ -65,7 +65,6 @@ type Broker struct {
 	_             [64]byte
 	unroutable    atomic.Uint64
 	missingQueues logging.Once[string] // missing queues for which a dropped message was logged
-	resentSignals logging.Once[string] // queues for which a dropped signal was logged
 
 	lastBackup      atomic.Pointer[time.Time] // nil before the first
 	getter          *getter

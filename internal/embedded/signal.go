@@ -68,9 +68,8 @@ func (b *Broker) signalInQueue(ctx context.Context, s *backend.JobSignal, value 
 	if fate == model.SignalConflicts && backend.SameValue(wait.Value, value) { // the answer may have only a handle
 		value = wait.Value
 	}
-	if fate == model.SignalRepeated && wait.Kind.Awaits() && b.resentSignals.First(s.Queue) {
-		b.Log.Warn("a job waits for a signal again, but this one repeats its last value, and is dropped as a resend",
-			"queue", s.Queue, "id", s.ID, "signal", s.Name, "cure", "if it is a new event, give its value an ID")
+	if fate == model.SignalRepeated && wait.Kind.Awaits() { // the lookup is current, and has only what is durable
+		return false, backend.ErrSignalRepeated
 	}
 	if fate == model.SignalKept && !t.Final() {
 		how = commandlog.DurablyEarly
@@ -118,6 +117,8 @@ func signalError(a engine.Answer, value string) error {
 		if !backend.SameValue(string(a.Data), value) {
 			return backend.ErrSignalConflict
 		}
+	case machine.AnswerRepeated:
+		return backend.ErrSignalRepeated
 	case machine.AnswerStale:
 		return backend.ErrSignalTooLate
 	case machine.AnswerError:

@@ -24,6 +24,7 @@ const (
 	AnswerFull                     // some queues refused the message; Data says which, see DecodeRefused
 	AnswerLater                    // the queue has work left before it can deliver, or is sealed: try again
 	AnswerConflict                 // the job has that signal with another value
+	AnswerRepeated                 // the saved job of a step has consumed that value of a signal, and waits for another
 	AnswerNumber     uint64 = 1 << 32
 )
 

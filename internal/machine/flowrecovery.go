@@ -315,6 +315,8 @@ func (m *Machine) withSignal(j model.Journal, timeout model.Instant, size int, c
 	at := m.Now + m.Offset
 	fate, had := j.FateOf(c.Name, c.Value)
 	switch {
+	case fate == model.SignalRepeated && had.Kind.Awaits() && m.rules.reportsRepeatedSignals():
+		return j, engine.Answer{Code: AnswerRepeated}
 	case fate == model.SignalKept && c.NoRoom:
 		return j, engine.Answer{Code: AnswerFull}
 	case fate == model.SignalKept:

@@ -83,6 +83,7 @@ const (
 	//   - A message expires on time in a backoff too (messagettl.go).
 	//   - A replayed or retried job makes its queue evict nothing (maxlength.go, flowrecovery.go).
 	//   - A step that is lost cancels only the steps that depend on it, if its flow waits for replays (flowgraph/dependents.go).
+	//   - A signal that repeats the last value while a saved job waits again has an answer of its own (flowrecovery.go).
 	RulesSafeDefaults
 
 	// RulesLatest is the highest version that this release knows.
@@ -316,6 +317,9 @@ func (r Rules) replayEvictsNothing() bool { return r >= RulesSafeDefaults }
 
 // cancelsOnlyDependents reports whether a flow that waits for replays goes on without a lost step, and the steps that depend on it.
 func (r Rules) cancelsOnlyDependents() bool { return r >= RulesSafeDefaults }
+
+// reportsRepeatedSignals reports whether the saved job of a step answers a repeated signal with AnswerRepeated while it waits for another.
+func (r Rules) reportsRepeatedSignals() bool { return r >= RulesSafeDefaults }
 
 // needsLayout reports whether a snapshot must name the version, which plainLayout cannot.
 func (r Rules) needsLayout() bool { return r != RulesFirst }

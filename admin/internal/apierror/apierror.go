@@ -51,7 +51,8 @@ var errorTypes = []struct {
 	{"no_exchange", http.StatusNotFound, bourse.ErrNoExchange},
 	{"no_route", http.StatusNotFound, nil},
 	{"method_not_allowed", http.StatusMethodNotAllowed, nil},
-	{"signal_conflict", http.StatusConflict, backend.ErrSignalConflict}, // These three also match ErrPrecondition.
+	{"signal_conflict", http.StatusConflict, backend.ErrSignalConflict}, // These four also match ErrPrecondition.
+	{"signal_repeated", http.StatusConflict, backend.ErrSignalRepeated},
 	{"signal_too_late", http.StatusConflict, backend.ErrSignalTooLate},
 	{"job_dead", http.StatusConflict, backend.ErrSignalDead},
 	{"precondition", http.StatusConflict, bourse.ErrPrecondition},

@@ -70,7 +70,8 @@ func awaitAnyInALoop(c *callers) {
 	require.ErrorIs(c, c.signal("job", "add", 3), durable.ErrConflict)
 	require.Zero(c, c.groupStats(c.q, "acme").Suspended)
 	require.True(c, c.runOnce(loop).Suspended())
-	require.NoError(c, errors.Join(c.signal("job", "add", 2), c.signal("job", "add", 1)))
+	require.ErrorIs(c, c.signal("job", "add", 2), durable.ErrRepeated)
+	require.NoError(c, errors.Join(c.signal("job", "add", 1), c.signal("job", "add", 1)))
 	require.False(c, c.runOnce(loop).Suspended())
 	require.Equal(c, []string{"=0", "add=1", "close=9", "add=2", "add=1"}, events)
 }
@@ -95,6 +96,7 @@ func continueKeepsSignals(c *callers) {
 	job := c.find(c.q, "job")
 	require.Equal(c, []any{"1", "acme", 0}, []any{string(job.Body), job.Headers["tenant"], job.Failures})
 	require.True(c, c.runOnce(round).Suspended())
+	require.ErrorIs(c, c.signal("job", "go", "first"), durable.ErrRepeated, "the job waits again")
 	require.NoError(c, c.signal("job", "go", "second"))
 	require.True(c, c.runOnce(round).Suspended())
 	d := c.await(c.q)
@@ -128,9 +130,9 @@ func awaitAnyOfAFailedFlow(c *callers) {
 	f := c.flows(bourse.Queue{Status: forAnHour}, nil)
 	f.startWith(flow.Flow{OnDead: flow.CancelRest}, flow.NewStep("1", f.inQ, 0), flow.NewStep("bad", f.inR, 0))
 	var got []string
-	twice := func(ctx context.Context, r *durable.Run) error {
+	thrice := func(ctx context.Context, r *durable.Run) error {
 		got = nil
-		for _, wait := range []string{"first", "second"} {
+		for _, wait := range []string{"first", "second", "third"} {
 			_, value, err := durable.AwaitAny[string](ctx, r, wait, time.Hour, "stop", "go")
 			if err != nil {
 				return err
@@ -139,13 +141,15 @@ func awaitAnyOfAFailedFlow(c *callers) {
 		}
 		return nil
 	}
-	f.runStep("1", twice)
+	require.NoError(c, f.signalStep("1", "before"))
+	f.runStep("1", thrice)
 	f.failWith()
+	require.ErrorIs(c, f.signalStep("1", "before"), durable.ErrRepeated)
 	require.NoError(c, errors.Join(f.signalStep("1", "a"), f.signalStep("1", "a"), f.signalStep("1", "b")))
 	require.Equal(c, flow.Failed, f.wait().State)
 	require.NoError(c, f.retry())
-	require.False(c, f.runStep("1", twice).Suspended())
-	require.Equal(c, []string{"a", "b"}, got)
+	require.False(c, f.runStep("1", thrice).Suspended())
+	require.Equal(c, []string{"before", "a", "b"}, got)
 }
 
 func returnedDeadLetterKeepsJournal(c *callers) {
