@@ -6,6 +6,7 @@ import (
 	"errors"
 	"iter"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -77,6 +78,7 @@ func (s State) String() string { return model.State(s).String() }
 // An unreadable message is yielded without its Message and Deaths, with an error that matches ErrStorage, and the iteration continues. Any
 // other error comes with nil and ends the iteration: ErrNotFound, ErrQueueGone, ErrClosed, an *InvalidError or ctx.Err().
 func (b *Broker) Browse(ctx context.Context, queue string, opts BrowseOptions) iter.Seq2[*Browsed, error] {
+	opts.States = slices.Clone(opts.States) // the iteration begins later
 	return func(yield func(*Browsed, error) bool) {
 		for m, err := range b.browse(ctx, queue, opts) {
 			if err != nil {

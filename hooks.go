@@ -60,7 +60,7 @@ func (b *Broker) setHandle() {
 // submitInDetail implements backend.Parts.SubmitBatch.
 func (b *Broker) submitInDetail(ctx context.Context, messages any) []backend.Submitted {
 	ms, _ := messages.([]Message)
-	b.noteOptionsOfAll(ms)
+	ms = b.prepareAll(ms, nil)
 	all := b.backend.Submit(ctx, plainMessages(ms))
 	for i := range all {
 		all[i].Err = publishError(all[i].Err)

@@ -3,8 +3,6 @@ package bourse
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,6 +17,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/jobs/collect"
+	"github.com/boursemq/bourse/internal/jobs/identity"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 )
@@ -37,9 +36,10 @@ type Kind[T any] struct {
 	// Defaults is the template for each message, with fields such as Priority, Timeout, MaxRetries, Retry and Headers. Its Body and
 	// KindHeader are overwritten. Without an Exchange, its RoutingKey must be empty or equal to Queue.
 	Defaults Message
-	// Unique derives each job's Message.ID from Name and the encoded arguments, so that jobs with equal arguments are duplicates. The
-	// queue's Dedup determines for how long, and what a duplicate does. Without Dedup no job is a duplicate, which is logged and listed
-	// in Stats.JobProblems. The Codec must encode equal values alike, as JSON does. An ID in Defaults takes precedence.
+	// Unique derives each job's Message.ID from Name, the GroupID and the encoded arguments, so that the jobs of one group with equal
+	// arguments are duplicates. The queue's Dedup determines for how long, and what a duplicate does. Publishing such a job to a queue
+	// without Dedup fails with an *InvalidError. The Codec must encode equal values alike, as JSON does. An ID in Defaults takes
+	// precedence. If you set the GroupID in the result of Message, publishing derives the ID again.
 	Unique bool
 	// UniqueKey, if not nil, is Unique by a part of the arguments: jobs are duplicates if it returns the same key for them.
 	UniqueKey func(v T) string
@@ -99,6 +99,7 @@ type Submitter interface {
 // An Exchange or RoutingKey in m redirects the jobs. Without an exchange, the routing key becomes Queue. With an exchange, Queue becomes
 // empty and Enqueue fails: publish the result of Message instead.
 func (k Kind[T]) With(m Message) Kind[T] {
+	m.plain().CloneContent()
 	if !m.DeliverAt.IsZero() {
 		k.Defaults.Delay = 0 // it would take precedence
 	}
@@ -155,9 +156,9 @@ func (k Kind[T]) Message(v T) (Message, error) {
 	switch {
 	case m.ID != "":
 	case k.UniqueKey != nil:
-		m.ID = uniqueID(k.Name, []byte(k.UniqueKey(v)))
+		m.ID = identity.UniqueID(k.Name, []byte(k.UniqueKey(v)), m.GroupID)
 	case k.Unique:
-		m.ID = uniqueID(k.Name, m.Body)
+		m.ID = identity.UniqueID(k.Name, m.Body, m.GroupID)
 	}
 	return m, nil
 }
@@ -168,20 +169,6 @@ func (k Kind[T]) messageForQueue(v T) (Message, error) {
 		return Message{}, k.describe(engine.Invalid("Kind.Queue", "is empty; to send a job to an exchange, publish its Message"))
 	}
 	return k.Message(v)
-}
-
-// The ID of a unique job is uniquePrefix and 32 hexadecimal digits.
-const (
-	uniquePrefix  = "unique-"
-	uniqueIDBytes = len(uniquePrefix) + 32
-)
-
-// uniqueID returns the ID of a unique job. Queues remember these IDs and all releases must agree on them, so the formula never changes.
-func uniqueID(kind string, key []byte) string {
-	h := sha256.New()
-	_, _ = fmt.Fprintf(h, "%d:%s", len(kind), kind) // a hash returns no error
-	_, _ = h.Write(key)
-	return uniquePrefix + hex.EncodeToString(h.Sum(nil)[:16])
 }
 
 // Decode returns the arguments of a job, such as one from Browse. Errors: that of the Codec, or an *InvalidError if m is of another kind.
@@ -208,16 +195,7 @@ func (k Kind[T]) Handle(h func(ctx context.Context, v T, d *Delivery) error) Kin
 	if h == nil {
 		panic(k.describe(engine.Invalid("Handler", "is nil")))
 	}
-	handle := Handle(k.codec(), h)
-	if !k.Unique && k.UniqueKey == nil {
-		return KindHandler{k.Name, handle}
-	}
-	return KindHandler{k.Name, func(ctx context.Context, d *Delivery) error {
-		if d.b != nil && len(d.Deaths) == 0 { // a dead-letter queue need not deduplicate
-			d.b.health.Received(d.Queue, k.Name, jobhealth.Unique)
-		}
-		return handle(ctx, d)
-	}}
+	return KindHandler{k.Name, Handle(k.codec(), h)}
 }
 
 // Handle returns a Handler that decodes the body and calls h. It rejects a message that cannot be decoded, since retries would fail too.

@@ -119,7 +119,7 @@ func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
 	if d.b == nil {
 		return d.describe("ack and publish", ErrUnknownDelivery)
 	}
-	d.b.noteOptionsOfAll(ms)
+	ms = d.b.prepareAll(ms, d)
 	var diedIn []string
 	for _, death := range d.Deaths {
 		diedIn = append(diedIn, death.Queue)

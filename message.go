@@ -19,7 +19,8 @@ import (
 // A Message from a Delivery, Browse or Job can be published again unchanged:
 //
 //   - Exchange and RoutingKey are those of the original publish, or of the dead-lettering. Use Enqueue to send it to another queue.
-//   - It keeps its ID, so a queue with Dedup may treat it as a duplicate.
+//   - It keeps its ID, so a queue with Dedup may treat it as a duplicate. To send the job of a unique Kind to a queue without Dedup,
+//     use AckAndPublish or clear its ID.
 //   - Its TTL restarts, and a DeliverAt in the past causes no delay.
 //   - It stays Transient if it was held in memory only.
 //   - Mandatory is not set, and the delivery counters and Deaths are not carried over. A Delivery has no MoreKeys.
@@ -84,8 +85,8 @@ type Message struct {
 	Headers   map[string]any // values: string, bool, integers, floats, time.Time, []byte
 	Timestamp time.Time      // set by the publisher and not interpreted; within the years 1678 to 2261
 	// Body is the payload, of at most Options.MaxBodyBytes. A cluster also refuses a message that exceeds 32 MiB as stored, after
-	// compression. The broker never modifies the slices, Headers or Retry of a message, and does not retain them after Publish returns or
-	// the Confirm is done.
+	// compression. The broker never modifies the slices, Headers or Retry of a message, and you may reuse them as soon as the call
+	// returns, also with PublishAsync.
 	Body []byte
 	// Properties is metadata of another protocol, at most MaxPropertyBytes. It stays unchanged through dead-lettering, Edit and Replay.
 	// Package amqp stores the properties of AMQP here. The broker reads only that format: exchanges route and delay a message by the

@@ -7,11 +7,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strings"
+	"slices"
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/jobhealth"
+	"github.com/boursemq/bourse/internal/jobs/identity"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -29,7 +30,7 @@ import (
 //   - Any other error: m is not stored. These are ErrUnroutable, ErrNotFound, ErrNoExchange, ErrTooMany (see MaxExchangeHops), an
 //     *InvalidError, ErrDiskFull, ErrMemoryFull, ErrClosed, ErrStorage, ErrNoQuorum, ErrNotLeader, ErrQueueGone and ctx.Err().
 func (b *Broker) Publish(ctx context.Context, m Message) error {
-	b.noteOptions(&m)
+	b.prepare(&m)
 	_, err := b.backend.Publish(ctx, *m.plain())
 	return publishError(err)
 }
@@ -43,11 +44,7 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 //
 // To address a queue with PublishAsync, PublishBatch, PublishAtomic or AckAndPublish, set RoutingKey to its name.
 func (b *Broker) Enqueue(ctx context.Context, queue string, m Message) (id string, err error) {
-	b.noteOptionsOfJob(queue, &m)
-	m.Exchange = ""
-	m.RoutingKey = queue
-	m.MoreKeys = nil
-	m.Mandatory = true
+	b.prepareJob(queue, &m)
 	generated, err := b.backend.Publish(ctx, *m.plain())
 	err = enqueueError(queue, err)
 	switch {
@@ -75,11 +72,7 @@ func enqueueError(queue string, err error) error {
 // Submit is Enqueue, and also reports whether m was a duplicate. Errors are those of Enqueue, and the ID is returned with
 // ErrUnknownOutcome too. Many concurrent calls of Enqueue are somewhat cheaper, because the broker batches those with bodies below 16 KiB.
 func (b *Broker) Submit(ctx context.Context, queue string, m Message) (Submitted, error) {
-	b.noteOptionsOfJob(queue, &m)
-	m.Exchange = ""
-	m.RoutingKey = queue
-	m.MoreKeys = nil
-	m.Mandatory = true
+	b.prepareJob(queue, &m)
 	got := b.backend.Submit(ctx, []model.Message{*m.plain()})[0]
 	return submittedOf(&m, &got), enqueueError(queue, got.Err)
 }
@@ -114,7 +107,7 @@ func submittedOf(m *Message, got *backend.Submitted) Submitted {
 // A publish to a full queue with Block stays pending until it is stored, even if ctx ends. Once Options.MaxPending of those are waiting,
 // further publishes to full queues block, and other publishes do not.
 func (b *Broker) PublishAsync(ctx context.Context, m Message) *Confirm {
-	b.noteOptions(&m)
+	b.prepare(&m)
 	return (*Confirm)(b.backend.PublishAsync(ctx, *m.plain()))
 }
 
@@ -124,7 +117,7 @@ func (b *Broker) PublishAsync(ctx context.Context, m Message) *Confirm {
 //
 // A client of package remote gets ErrWouldBlock when the server has left too many of its publishes unconfirmed.
 func (b *Broker) TryPublish(ctx context.Context, m Message) (*Confirm, error) {
-	b.noteOptions(&m)
+	b.prepare(&m)
 	c := b.backend.TryPublish(ctx, *m.plain())
 	if _, err := c.Outcome(); err != nil && errors.Is(err, ErrWouldBlock) {
 		return nil, err
@@ -174,7 +167,7 @@ func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 	if len(ms) == 0 {
 		return nil
 	}
-	b.noteOptionsOfAll(ms)
+	ms = b.prepareAll(ms, nil)
 	if errs := b.backend.PublishBatch(ctx, plainMessages(ms)); errs != nil {
 		for i, err := range errs {
 			errs[i] = publishError(err)
@@ -193,7 +186,7 @@ func (b *Broker) SubmitBatch(ctx context.Context, ms []Message) ([]Submitted, er
 	if len(ms) == 0 {
 		return nil, nil
 	}
-	b.noteOptionsOfAll(ms)
+	ms = b.prepareAll(ms, nil)
 	all, errs := make([]Submitted, len(ms)), make([]error, len(ms))
 	for i, got := range b.backend.Submit(ctx, plainMessages(ms)) {
 		all[i] = submittedOf(&ms[i], &got)
@@ -213,7 +206,7 @@ func (b *Broker) SubmitBatch(ctx context.Context, ms []Message) ([]Submitted, er
 // ErrNotFound, ErrNoExchange or ErrQueueFull. Other errors concern the whole call: an *InvalidError above MaxAtomicMessages or
 // MaxAtomicBytes, ErrNotAtomic, and the errors of Publish. After ErrUnknownOutcome all or none are stored: retry with the same IDs.
 func (b *Broker) PublishAtomic(ctx context.Context, ms []Message) error {
-	b.noteOptionsOfAll(ms)
+	ms = b.prepareAll(ms, nil)
 	if err := b.backend.PublishAtomic(ctx, plainMessages(ms)); err != nil {
 		return errorf("publish %d messages atomically: %w", len(ms), publishError(err))
 	}
@@ -226,33 +219,57 @@ const (
 	MaxAtomicBytes    = 4 << 20 // total size as stored; a call with a single message may exceed it
 )
 
-// noteOptions tells the monitor about the options of a message that is published, if that is a job for one queue.
-func (b *Broker) noteOptions(m *Message) {
-	if m.mayHaveOptions() && m.Headers[KindHeader] != nil {
-		b.noteOptionsOfJob(m.RoutingKey, m)
+// prepare gives a message that is published its final ID, and tells the monitor about its priority if it is a job for one queue.
+func (b *Broker) prepare(m *Message) {
+	if m.GroupID != "" {
+		m.ID = identity.PublishedID(m.plain())
+	}
+	if m.Priority != 0 && m.Headers[KindHeader] != nil {
+		b.notePriority(m.RoutingKey, m)
 	}
 }
 
-func (b *Broker) noteOptionsOfAll(ms []Message) {
+// prepareAll is prepare for the caller's slice, which it copies if an ID changes. A message that continues the delivery acked keeps its ID.
+// acked may be nil.
+func (b *Broker) prepareAll(ms []Message, acked *Delivery) []Message {
+	prepared := ms
 	for i := range ms {
-		b.noteOptions(&ms[i])
+		if ms[i].Priority == 0 && !identity.IsUniqueID(ms[i].ID) {
+			continue
+		}
+		m := ms[i]
+		b.prepare(&m)
+		if m.ID == ms[i].ID || acked != nil && ms[i].ID == acked.ID && m.GroupID == acked.GroupID {
+			continue
+		}
+		if &prepared[0] == &ms[0] {
+			prepared = slices.Clone(ms)
+		}
+		prepared[i].ID = m.ID
 	}
+	return prepared
 }
 
-// noteOptionsOfJob is noteOptions for a message that is enqueued, and so needs no kind to be a job. A message with another address is being
-// forwarded, so its options were meant for another queue. One with Properties is from AMQP, where an ignored priority is common.
-func (b *Broker) noteOptionsOfJob(queue string, m *Message) {
-	if !m.mayHaveOptions() || m.Exchange != "" || m.RoutingKey != "" && m.RoutingKey != queue || len(m.Properties) > 0 {
+// prepareJob is prepare for a message that is enqueued, and so needs no kind to be a job. It addresses m to the queue.
+func (b *Broker) prepareJob(queue string, m *Message) {
+	if m.GroupID != "" {
+		m.ID = identity.PublishedID(m.plain())
+	}
+	if m.Priority != 0 {
+		b.notePriority(queue, m)
+	}
+	m.Exchange = ""
+	m.RoutingKey = queue
+	m.MoreKeys = nil
+	m.Mandatory = true
+}
+
+// notePriority tells the monitor about a job with a priority. A message with another address is being forwarded, so its priority was meant
+// for another queue. One with Properties is from AMQP, where an ignored priority is common.
+func (b *Broker) notePriority(queue string, m *Message) {
+	if m.Exchange != "" || m.RoutingKey != "" && m.RoutingKey != queue || len(m.Properties) > 0 {
 		return
 	}
 	kind, _ := m.Headers[KindHeader].(string)
-	if m.Priority != 0 {
-		b.health.Published(queue, kind, jobhealth.Priority)
-	}
-	if kind != "" && len(m.ID) == uniqueIDBytes && strings.HasPrefix(m.ID, uniquePrefix) {
-		b.health.Published(queue, kind, jobhealth.Unique)
-	}
+	b.health.Published(queue, kind, jobhealth.Priority)
 }
-
-// mayHaveOptions is the test that every publish pays for. It is false for nearly all messages without an option that needs a setting.
-func (m *Message) mayHaveOptions() bool { return m.Priority != 0 || len(m.ID) == uniqueIDBytes }

@@ -105,6 +105,8 @@ type Follower interface {
 //     storage.Freer.
 //   - Moves() bool reports that the command copies a message whose original is removed next. A disk that is low on space still takes it,
 //     and a full one does not. See storage.Mover.
+//   - Refused(cmd []byte) is called before Done if the Code of the answer is not 0, with the command, which is valid only during the call.
+//     A Log that always does so has a method ShowsRefused(). For any other Log, the broker copies each message of PublishAsync.
 //
 // The engine of a single process also uses these:
 //

@@ -155,6 +155,10 @@ func (j Job) OnDead(p Policy) Job {
 // copy is a plain job. To run a step later, use Delivery.Release.
 func NewJob[T any](kind bourse.Kind[T], args T) Job {
 	m, err := kind.Message(args)
+	// A Batch buffers its jobs. Only these fields can share memory with the caller, since JSON returns a new body.
+	if kind.Codec != nil || kind.Defaults.Headers != nil || m.Retry != nil || m.Properties != nil {
+		backend.MessageOf(&m).CloneContent()
+	}
 	return Job{message: &m, err: err}
 }
 
@@ -167,7 +171,7 @@ type Step struct {
 
 // NewStep returns a step with the result of NewJob.
 func NewStep[T any](name string, kind bourse.Kind[T], args T, after ...string) Step {
-	return Step{name, NewJob(kind, args), after}
+	return Step{name, NewJob(kind, args), slices.Clone(after)}
 }
 
 // OnDead returns s with the result of Job.OnDead.

@@ -132,7 +132,10 @@ func (b *Box) prepare(m *bourse.Message, rowID string) error {
 	if err := route.ValidateKey("Message.Exchange", m.Exchange); err != nil {
 		return err
 	}
-	m.ID = cmp.Or(m.ID, rowID)
+	if err := b.checkUnique(backend.MessageOf(m)); err != nil {
+		return err
+	}
+	m.ID = cmp.Or(identity.PublishedID(backend.MessageOf(m)), rowID)
 	m.Mandatory = m.Mandatory || m.Exchange == ""
 	m.Transient = false
 	headers := make(map[string]any, len(m.Headers)+1)

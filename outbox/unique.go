@@ -44,6 +44,22 @@ var storedBody = make([]byte, 16)
 
 func historyOf(queue, id string) []byte { return digest(queue, id) }
 
+// checkUnique refuses a unique job for a queue without Dedup before its transaction commits. What a client knows of the queues may be out
+// of date, so its row stays in the table until the queue has Dedup.
+func (b *Box) checkUnique(m *model.Message) error {
+	if !identity.IsUniqueJob(m) || b.isClient() {
+		return nil
+	}
+	t := b.parts.Backend.Known()
+	targets, _ := t.RouteMessage(m) // the exchange may be declared later
+	for _, id := range targets {
+		if def, _ := t.QueueByID(id); identity.LacksDedup(m, &def) {
+			return backend.NoDedup(def.DeclaredName())
+		}
+	}
+	return nil
+}
+
 // neverDrops reports whether every duplicate becomes the content of a job that has not started.
 func neverDrops(q *model.QueueDef) bool {
 	return q.Dedup.UntilStarted && q.Dedup.OnDuplicate.Replaces()

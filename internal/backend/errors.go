@@ -62,6 +62,12 @@ func (handedOver) Is(target error) bool { return target == ErrSessionLost }
 // NoQueue returns ErrNotFound with the name of the queue.
 func NoQueue(name string) error { return errtext.Errorf("queue %.255q: %w", name, engine.ErrNotFound) }
 
+// NoDedup returns the error for a unique job whose queue has no Dedup.
+func NoDedup(queue string) error {
+	return engine.Invalid("Kind.Unique", "needs Queue.Dedup, which the queue %q lacks: set Dedup.UntilDone there, drop Unique and "+
+		"UniqueKey, or clear the ID of a job that you forward (see CHANGELOG.md)", queue)
+}
+
 // GroupFull returns ErrGroupFull with the ID of the message group.
 func GroupFull(group string) error { return errtext.Errorf("group %q: %w", group, ErrGroupFull) }
 

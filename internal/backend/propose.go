@@ -49,8 +49,8 @@ func FitsAtomic(ms []model.Message, bytes int64) error {
 }
 
 // Proposer publishes messages, and changes queues and declarations. The methods of bourse.Broker with the same names document the results.
-// No method modifies a message, or keeps it after its outcome is known or the caller has given up. Messages are passed by value, because a
-// pointer passed through an interface would cost each publish an allocation.
+// No method modifies a message, or reads its memory after it has returned. Messages are passed by value, because a pointer
+// passed through an interface would cost each publish an allocation.
 type Proposer interface {
 	// Publish routes m and waits for its outcome. generatedID is the ID of the message if m.ID is empty.
 	Publish(ctx context.Context, m model.Message) (generatedID model.MessageID, err error)

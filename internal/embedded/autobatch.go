@@ -169,7 +169,7 @@ func (b *Broker) joinBatch(ctx context.Context, m *model.Message) (t slotRef) {
 		}
 		targets = b.durableTargets(m, b.messageID(t.idNumber))
 	}
-	if len(targets) == 0 {
+	if len(targets) == 0 || b.checkUnique(m, targets) != nil {
 		b.batcher.adapt(b) // newAutoBatch also adapts, but may not be called for a long time
 		return t
 	}

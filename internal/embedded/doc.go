@@ -35,10 +35,11 @@
 //   - returnedjob.go: the journal of a dead letter that AckAndPublish returns
 //   - clientpublish.go, clientlease.go: publishes of clients in other processes; their claims, and the identity of the broker
 //   - publication.go: one message on its way through backpressure and routing into the log
+//   - borrowed.go: giving the memory of a message back to a publisher that does not wait
 //   - autobatch.go: batching of many concurrent calls of Publish
 //   - fanout.go: a publish to several replicas, or one that waits at full queues
 //   - earlyconfirm.go, earlybacklog.go: confirming a transient message before it is replicated; the calls that wait for such messages
-//   - route.go: routing, its cache, and unroutable messages
+//   - route.go: routing, its cache, and the messages that it refuses or drops
 //
 // Declaring:
 //

@@ -47,6 +47,11 @@ func (p *publication) submitEarly() {
 	c.early = true
 	c.message = p.message
 	c.message.CloneContent() // the publisher may reuse it after the confirm, and it may have to be proposed again
+	// p itself is routed again if its queues turn out to be gone before the confirm.
+	if p.borrowed {
+		p.borrowed = false
+		p.message.ShareContent(&c.message)
+	}
 	c.at = p.at
 	c.ctx = p.ctx
 	c.targets = append(c.few[:0], p.targets...)

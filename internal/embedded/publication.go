@@ -52,6 +52,7 @@ type publication struct {
 	duplicate    bool                  // Acceptance.Duplicate
 	failFast     bool                  // it is a TryPublish
 	fromAMQP     bool                  // see backend.ForAMQP
+	borrowed     bool                  // body and headers may be read only until the call returns; see borrowed.go
 	reserved     bool                  // it holds a reservation for a full queue; owned by the goroutine that has p
 	early        bool                  // it is the copy in an earlyPublish
 	usesReserve  bool                  // it is a handler's, and a low disk has refused it once
@@ -271,6 +272,7 @@ func (p *publication) submit() {
 
 // proposeTo proposes p to the replica that has all its targets.
 func (p *publication) proposeTo(r *replica.Replica) {
+	p.ownUnlessShown(r)
 	c := r.Log.Compress(p.message.Body)
 	p.body = c
 	err := r.Log.Propose(p)
@@ -290,9 +292,14 @@ func (p *publication) findReplica(before *memoryRun) *replica.Replica {
 	if !behind {
 		targets, err = p.broker.route(&p.message, p.id(), p.few[:0])
 	}
-	if behind || (len(targets) == 0 || p.message.NamesQueues()) && p.broker.Replicas.MayLag() {
+	refusal := p.broker.checkUnique(&p.message, targets)
+	if behind || (len(targets) == 0 || p.message.NamesQueues() || refusal != nil) && p.broker.Replicas.MayLag() {
 		before.submit()
 		targets, err = p.routeAgain()
+		refusal = p.broker.checkUnique(&p.message, targets)
+	}
+	if err == nil {
+		err = refusal
 	}
 	if err == nil && len(targets) == 0 {
 		err = unroutableError(&p.message, p.fromAMQP)
@@ -330,6 +337,7 @@ func (p *publication) replicaOfTargets(before *memoryRun) *replica.Replica {
 	for _, id := range p.targets[1:] {
 		if other, _ := p.broker.Replicas.Target(&p.message, id); other != r {
 			before.submit()
+			p.own() // one log may refuse its command while the next is being encoded
 			p.submitBranches()
 			return nil
 		}
@@ -357,6 +365,7 @@ func (p *publication) routingContext() context.Context {
 func (p *publication) proposalFailed(err error) {
 	switch {
 	case errors.Is(err, engine.ErrQueueGone):
+		p.own()
 		p.Done(engine.Answer{Code: machine.AnswerGone}, nil)
 	case err != nil:
 		p.finish(err)

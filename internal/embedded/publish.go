@@ -124,6 +124,7 @@ func (b *Broker) publishAsync(ctx context.Context, m *model.Message, failFast bo
 		p.message = model.Message{}
 		a.confirm.Resolve(err)
 	} else {
+		p.borrowed = !p.fromAMQP // package amqp reuses nothing
 		p.submit()
 	}
 	return &a.confirm

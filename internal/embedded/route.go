@@ -9,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/jobs/identity"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -90,6 +91,20 @@ func (b *Broker) routeCurrent(
 		return nil, err
 	}
 	return b.route(m, generatedID, dst)
+}
+
+// checkUnique refuses a unique job if one of its queues would run its duplicates.
+func (b *Broker) checkUnique(m *model.Message, targets []model.QueueID) error {
+	if m.ID == "" || !identity.IsUniqueJob(m) {
+		return nil
+	}
+	t := b.Routes.Load()
+	for _, id := range targets {
+		if def, known := t.QueueByID(id); known && identity.LacksDedup(m, &def) {
+			return backend.NoDedup(def.DeclaredName())
+		}
+	}
+	return nil
 }
 
 // isFromAMQP reports whether an AMQP client publishes m. All its messages have Properties, so other publishes do not pay for the lookup.

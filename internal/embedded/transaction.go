@@ -291,8 +291,13 @@ func (tx *transaction) encode(i int, m *model.Message, targets []model.QueueID, 
 func (tx *transaction) route(ctx context.Context, m *model.Message, generatedID model.MessageID) ([]model.QueueID, error) {
 	behind := tx.broker.Replicas.Behind() // before route, since it says nothing about an earlier topology
 	targets, err := tx.broker.route(m, generatedID, tx.few[:0])
-	if (len(targets) == 0 || m.NamesQueues()) && tx.broker.Replicas.MayLag() || behind {
+	refusal := tx.checkUnique(m, targets)
+	if (len(targets) == 0 || m.NamesQueues() || refusal != nil) && tx.broker.Replicas.MayLag() || behind {
 		targets, err = tx.broker.routeCurrent(ctx, m, generatedID, tx.few[:0])
+		refusal = tx.checkUnique(m, targets)
+	}
+	if err == nil {
+		err = refusal
 	}
 	tx.parkFor(targets)
 	if err == nil && tx.broker.early.busy.Load() {
@@ -317,6 +322,14 @@ func (tx *transaction) route(ctx context.Context, m *model.Message, generatedID 
 		}
 	}
 	return targets, nil
+}
+
+// checkUnique is Broker.checkUnique, except that the acked job may move on to any queue.
+func (tx *transaction) checkUnique(m *model.Message, targets []model.QueueID) error {
+	if m.ID == tx.ack.messageID {
+		return nil
+	}
+	return tx.broker.checkUnique(m, targets)
 }
 
 // awaitEarly waits for the transient messages that were confirmed for the targets, once for each queue. The order of the log is not enough,

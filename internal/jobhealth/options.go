@@ -11,8 +11,7 @@ type Option byte
 
 // The values of Option.
 const (
-	Unique Option = iota
-	Priority
+	Priority Option = iota
 	optionCount
 )
 
@@ -20,10 +19,6 @@ var options = [optionCount]struct {
 	name, setting, warning string
 	works                  func(*model.QueueDef) bool
 }{
-	Unique: {
-		"Kind.Unique", "Queue.Dedup", "jobs of a unique kind are not unique, since their queue has no Dedup",
-		func(q *model.QueueDef) bool { return q.Dedup != model.Dedup{} },
-	},
 	Priority: {
 		"Message.Priority", "Queue.Priorities", "the priority of jobs is ignored, since their queue has no Priorities",
 		func(q *model.QueueDef) bool { return q.Priorities > 1 },

@@ -84,6 +84,19 @@ func answer(p engine.Proposal, a engine.Answer) (woken int) {
 	return woken
 }
 
+// showRefused calls the optional method Refused of a proposal that has been applied, if its answer asks for that.
+func showRefused(p engine.Proposal, applied *engine.Entry) {
+	if applied.Answer.Code == 0 {
+		return
+	}
+	if r, ok := p.(interface{ Refused(cmd []byte) }); ok {
+		r.Refused(applied.Cmd)
+	}
+}
+
+// ShowsRefused is explained at engine.Proposal.
+func (*Log) ShowsRefused() {}
+
 // proposalOf relies on the log returning the owner that Propose gave it.
 func proposalOf(c *storage.Committed) engine.Proposal {
 	p, ok := c.Owner.(engine.Proposal)
@@ -127,7 +140,9 @@ func (e *Engine) apply(batch []storage.Committed) (woken int) {
 	e.bodies.flush()
 	answered := 0
 	for i := range batch {
-		if p := proposalOf(&batch[i]); !e.unsynced.hold(s, p, &e.entries[i]) {
+		p := proposalOf(&batch[i])
+		showRefused(p, &e.entries[i])
+		if !e.unsynced.hold(s, p, &e.entries[i]) {
 			woken += answer(p, e.entries[i].Answer)
 			answered++
 		}

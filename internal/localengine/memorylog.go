@@ -90,6 +90,9 @@ func (l *MemoryLog) report(held int64) {
 // Propose calls Done before it returns.
 func (l *MemoryLog) Propose(p engine.Proposal) error { return l.ProposeAll([]engine.Proposal{p}) }
 
+// ShowsRefused is explained at engine.Proposal.
+func (*MemoryLog) ShowsRefused() {}
+
 // ProposeAll is Propose for several proposals, in order. After an error none was proposed.
 func (l *MemoryLog) ProposeAll(ps []engine.Proposal) error {
 	l.mu.Lock()
@@ -118,6 +121,9 @@ func (l *MemoryLog) apply(ps []engine.Proposal) {
 		l.put()
 	}
 	l.m.Apply(l, l.entries)
+	for i, p := range ps { // before their slabs can be reused
+		showRefused(p, &l.entries[i])
+	}
 	l.sweep()
 	l.recycle()
 	l.report(l.heldBytes())

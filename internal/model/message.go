@@ -40,10 +40,21 @@ type Message struct {
 // CloneContent replaces by copies all that another holder of m could modify.
 func (m *Message) CloneContent() {
 	m.Retry = m.Retry.Clone()
-	m.Headers = route.CloneHeaders(m.Headers)
+	if m.Headers != nil {
+		m.Headers = route.CloneHeaders(m.Headers)
+	}
 	m.Body = bytes.Clone(m.Body)
 	m.Properties = bytes.Clone(m.Properties)
 	m.MoreKeys = slices.Clone(m.MoreKeys)
+}
+
+// ShareContent sets the fields that CloneContent copies to those of another message.
+func (m *Message) ShareContent(from *Message) {
+	m.Retry = from.Retry
+	m.Headers = from.Headers
+	m.Body = from.Body
+	m.Properties = from.Properties
+	m.MoreKeys = from.MoreKeys
 }
 
 // DropContent clears the fields that CloneContent copies, so that the publisher may reuse their memory.

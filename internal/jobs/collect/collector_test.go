@@ -239,13 +239,3 @@ func TestWithoutAWork(t *testing.T) {
 	built.Succeed()
 	require.NoError(t, built.Context().Err())
 }
-
-func TestUniqueKindWithoutDedup(t *testing.T) {
-	run(t, bourse.Queue{}, func(r *rig) {
-		unique := number
-		unique.Unique = true
-		r.workWith(bourse.Mux(unique.HandleMany(bourse.Many{Size: 2}, r.recorded(nil))), handlers(2))
-		r.put(1, 2, plain)
-		require.Equal(t, 1, r.logged("cure=Queue.Dedup"))
-	})
-}

@@ -26,6 +26,7 @@
 // # Files
 //
 //   - keys.go: the formulas
+//   - unique.go: the ID of a unique job, and the queues that take one
 //   - headers.go: the headers that identify a job, and those of a copy
 //   - end.go: the ends of a flow
 //   - doc.go: this overview

@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/boursemq/bourse/internal/model"
@@ -56,11 +55,6 @@ func OriginKey(queue string, m *model.Message, j model.Journal) []byte {
 
 // GoesByArrival reports whether m is a unique job from outside the outbox. Nothing in such a message tells its runs apart.
 func GoesByArrival(m *model.Message) bool { return IsUniqueID(m.ID) && !HasOwnID(m) }
-
-// IsUniqueID reports whether a Kind has derived an ID from the arguments, so that several runs share it.
-func IsUniqueID(id string) bool {
-	return strings.HasPrefix(id, "unique-") && len(id) == len("unique-")+32
-}
 
 // HasOwnID reports whether m came through an outbox, and other rows may have its ID.
 func HasOwnID(m *model.Message) bool {

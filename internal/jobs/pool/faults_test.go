@@ -399,7 +399,6 @@ func TestIgnoredOptionsAreLoggedAndListed(t *testing.T) {
 	q := bourse.JobQueue("q")
 	bubble(t, log.options(), []bourse.Declaration{q}, func(t *testing.T, b *bourse.Broker) {
 		urgent := mail.With(bourse.Message{Priority: 1})
-		urgent.Unique = true
 		fromAMQP, err := urgent.With(bourse.Message{Properties: []byte{1}}).Message("")
 		require.NoError(t, err)
 		require.NoError(t, b.Publish(ctx, fromAMQP))
@@ -411,19 +410,15 @@ func TestIgnoredOptionsAreLoggedAndListed(t *testing.T) {
 		_, err = urgent.SubmitBatch(ctx, b, []string{"b", "c"})
 		require.NoError(t, err)
 		require.Equal(t, []bourse.JobProblem{
-			{Reason: "option_ignored", Queue: "q", Kind: "mail", Detail: "Kind.Unique needs Queue.Dedup", Count: 3},
 			{Reason: "option_ignored", Queue: "q", Kind: "mail", Detail: "Message.Priority needs Queue.Priorities", Count: 3},
 		}, problems(t, b, "option_ignored"))
 
-		q.Dedup.UntilDone = true
-		require.NoError(t, b.Update(ctx, q))
 		elapse(30 * time.Second)
-		require.Len(t, problems(t, b, "option_ignored"), 1, "the queue has the setting")
+		require.Len(t, problems(t, b, "option_ignored"), 1)
 		elapse(4 * time.Minute)
 		require.Empty(t, problems(t, b, "option_ignored"), "no more jobs have the option")
 		_, err = urgent.Enqueue(ctx, b, "d")
 		require.NoError(t, err)
-		require.Len(t, log.with("cure=Queue.Dedup"), 1)
 		require.Len(t, log.with("cure=Queue.Priorities"), 1)
 	})
 }

@@ -1,11 +1,8 @@
 package api_test
 
 import (
-	"context"
 	"fmt"
-	"log/slog"
 	"runtime"
-	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -103,18 +100,7 @@ func TestUniqueIDNeverChanges(t *testing.T) {
 	m, err := bourse.Kind[int]{Name: "sync", Queue: "q", Unique: true}.Message(17)
 	require.NoError(t, err)
 	require.Equal(t, "unique-f0d026fa800746c5b16318fb755d3963", m.ID) // SHA-256 of "4:sync17"
-}
-
-func TestUniqueKindWarnsWithoutDedup(t *testing.T) {
-	log := new(logged)
-	b := open(t, bourse.Options{Logger: slog.New(slog.NewTextHandler(log, nil))}, tracking)
-	kind := bourse.ResultKind[int, int]{Kind: bourse.Kind[int]{Name: "sync", Queue: "q", Unique: true}}
-	handler := kind.Handle(func(_ context.Context, n int, _ *bourse.Delivery) (int, error) { return n, nil })
-	_, err := b.StartWork(t.Context(), "q", bourse.Mux(handler), bourse.WorkOptions{})
+	m, err = bourse.Kind[int]{Name: "sync", Queue: "q", Unique: true}.With(bourse.Message{GroupID: "acme"}).Message(17)
 	require.NoError(t, err)
-	for n := range 2 {
-		_, err = kind.Call(ctx, b, n)
-		require.NoError(t, err)
-	}
-	require.Equal(t, 1, strings.Count(strings.Join(log.flushed(t, b), ""), "are not unique"))
+	require.Equal(t, "unique-736b71a6b5e336e4a00382ebaa33e41b", m.ID)
 }

@@ -16,14 +16,14 @@ import (
 // optionalMethods has the signature of each optional method, without the names of parameters.
 var optionalMethods = map[string]string{
 	"Patience": "() context.Context", "Frees": "() bool", "Moves": "() bool", "Early": "() bool", "Wakes": "() bool", "Seal": "([]byte) ",
-	"CanWait": "() bool", "Confirmed": "() bool", "Park": "() ", "AppendHead": "([]byte) []byte, []byte",
+	"CanWait": "() bool", "Confirmed": "() bool", "Park": "() ", "AppendHead": "([]byte) []byte, []byte", "Refused": "([]byte) ",
 }
 
 // needs is the optional methods of a kind of proposal, and why it needs these and no others.
 type needs struct{ methods, why string }
 
 var proposals = map[string]needs{
-	"embedded.publication":   {"Patience Early Moves Wakes Confirmed Park AppendHead", "it adds data, and most publishers wait for it"},
+	"embedded.publication":   {"Patience Early Moves Wakes Confirmed Park AppendHead Refused", "it adds data, and most publishers wait"},
 	"embedded.autoBatch":     {"Patience Early Wakes", "publishes in a single process"},
 	"embedded.branch":        {"Patience Early Moves Confirmed Park AppendHead", "a publish to one of several logs; the last answer wakes"},
 	"replica.Waiter":         {"Patience Early", "a publish that has waited for room, which is too rare to be tuned"},

@@ -252,6 +252,11 @@ var cases = []func(*callers){
 	retriesOfSchedule,
 	invalidRetries,
 
+	// reusedmemory.go
+	reusedMessages,
+	reusedMessageOfAnEndedCall,
+	reusedArguments,
+
 	// routing.go
 	everyFieldSurvives,
 	propertiesSurviveReplay,
@@ -286,6 +291,11 @@ var cases = []func(*callers){
 	resultWithPublishAndInbox,
 	statusOfDeadAndReplayed,
 	statusAddedByUpdate,
+
+	// tenants.go
+	uniqueJobsOfTenants,
+	uniqueJobNeedsDedup,
+	identitiesOfTenants,
 
 	// timeouts.go
 	timeoutSurvivesReplay,

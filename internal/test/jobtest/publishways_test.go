@@ -1,8 +1,10 @@
 package jobtest
 
 import (
+	"context"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -33,4 +35,36 @@ func TestEveryWayToPublishIsCrossed(t *testing.T) {
 		}
 		return parameter == reflect.TypeFor[bourse.Message]()
 	}), "each method that takes a message needs a row in publishWays")
+}
+
+// sharesMemory reports whether a copy of a value refers to memory that its owner can change.
+func sharesMemory(t reflect.Type) bool {
+	switch t.Kind() {
+	case reflect.Slice, reflect.Map, reflect.Pointer:
+		return true
+	case reflect.Interface:
+		return t != reflect.TypeFor[context.Context]()
+	case reflect.Struct:
+		shared := func(f reflect.StructField) bool { return f.IsExported() && sharesMemory(f.Type) }
+		return slices.ContainsFunc(slices.Collect(t.Fields()), shared)
+	default:
+		return false
+	}
+}
+
+func TestEveryCallThatSharesMemoryIsClassified(t *testing.T) {
+	var classified []string
+	for _, names := range map[string]string{
+		"reusedArguments checks it":                             "Declare Browse SetResult SaveProgress",
+		"it encodes its declarations like Declare":              "Update Reconcile Delete DeleteIf Check CheckContext",
+		"it reads its arguments before it returns":              "Activity ActivityContext Jobs Replay Backup",
+		"it copies the weights; a MiddlewareChain is immutable": "Work WorkOne WorkQueues StartWork StartWorkQueues",
+		"its argument is a delivery, which the broker has made": "Seen Done",
+	} {
+		classified = append(classified, strings.Fields(names)...)
+	}
+	for _, way := range publishWays {
+		classified = append(classified, way.method)
+	}
+	require.ElementsMatch(t, classified, methodsWith(sharesMemory), "say why a call leaves its caller's memory alone once it has returned")
 }

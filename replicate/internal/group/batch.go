@@ -98,6 +98,18 @@ func (b *batch) add(p engine.Proposal, head []byte, bodyBytes int) (gap []byte) 
 	return b.payload[at:]
 }
 
+// commands yields each proposal with its command.
+func (b *batch) commands(yield func(engine.Proposal, []byte) bool) {
+	rest := b.payload[raftentry.HeaderBytes:]
+	for _, p := range b.proposals {
+		end := raftentry.LengthBytes + int(binary.LittleEndian.Uint32(rest))
+		if !yield(p, rest[raftentry.LengthBytes:end]) {
+			return
+		}
+		rest = rest[end:]
+	}
+}
+
 // awaitBodies returns when the gaps of all commands so far are filled.
 func (b *batch) awaitBodies() {
 	b.filling.Lock()

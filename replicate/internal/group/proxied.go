@@ -122,6 +122,9 @@ func (l *Log) Answer(seq uint64, encoded []byte) {
 		} else {
 			l.answer(b, encoded)
 		}
+		l.mu.Lock()
+		b.recycleLocked()
+		l.mu.Unlock()
 		l.pace.Applied(b.awaited, more)
 	}
 }
@@ -132,9 +135,9 @@ func (l *Log) answer(b *batch, encoded []byte) {
 		l.fail([]*batch{b}, bourse.ErrUnknownOutcome)
 		return
 	}
-	for _, p := range b.proposals {
+	for p, cmd := range b.commands {
 		if a := (engine.Answer{Code: in.Uvarint(), Data: in.Bytes()}); in.Err() == nil {
-			p.Done(a, nil)
+			finish(p, cmd, a)
 		} else {
 			p.Done(engine.Answer{}, fmt.Errorf("replicate: Raft group %d: %w", l.groupID, bourse.ErrUnknownOutcome))
 		}

@@ -115,13 +115,27 @@ func (l *Log) Applied(epoch, seq uint64, entries []engine.Entry) {
 		"epoch %d: batch %d with %d commands applied, in flight first is %d with %d", epoch, seq, len(entries), b.seq, len(b.proposals))
 	l.pace.Answering(b.awaited)
 	more := l.finishFirstLocked()
+	b.recycleLocked()
 	l.mu.Unlock()
 	for i, p := range b.proposals {
-		p.Done(entries[i].Answer, nil)
+		finish(p, entries[i].Cmd, entries[i].Answer)
 	}
 	l.pace.Applied(b.awaited, more)
 	l.Poke()
 }
+
+// finish gives a proposal the answer to its command.
+func finish(p engine.Proposal, cmd []byte, a engine.Answer) {
+	if a.Code != 0 {
+		if r, ok := p.(interface{ Refused(cmd []byte) }); ok {
+			r.Refused(cmd)
+		}
+	}
+	p.Done(a, nil)
+}
+
+// ShowsRefused is explained at engine.Proposal.
+func (*Log) ShowsRefused() {}
 
 // finishFirstLocked removes the first batch in flight, which has been applied. It reports whether another batch is due.
 func (l *Log) finishFirstLocked() (more bool) {
@@ -129,7 +143,6 @@ func (l *Log) finishFirstLocked() (more bool) {
 	l.inFlight[0] = nil
 	l.inFlight = l.inFlight[1:]
 	l.inFlightBytes -= len(b.payload)
-	b.recycleLocked()
 	return len(l.waiting) > 0 && l.waiting[0].urgent
 }
 
