@@ -108,12 +108,12 @@ func TestMissedDeadlinesOfLivingClientsAreNoCrashes(t *testing.T) {
 		s.start(bourse.Queue{Name: "q", AckDeadline: time.Second, Retry: bourse.Backoff{Pauses: []time.Duration{time.Second}}, MaxRetries: 5})
 		for _, name := range []string{"a", "b", "c"} {
 			brokertest.StartQueues(s.T, s.client(name), map[string]int{"q": 1}, func(context.Context, *bourse.Delivery) error {
-				<-time.After(1500 * time.Millisecond)
-				return nil
+				<-time.After(2500 * time.Millisecond) // beyond the time to return
+				return context.DeadlineExceeded
 			}, bourse.WorkOptions{Concurrency: 2})
 		}
 		brokertest.Send(s, s.b, "q", "slow")
-		brokertest.Elapse(11 * time.Second)
+		brokertest.Elapse(17 * time.Second)
 		require.EqualValues(s, 6, brokertest.Stats(s, s.b, "q").TimedOut)
 		require.Equal(s, []string{"slow"}, bodies(s, s.b, bourse.ParkingQueue))
 		brokertest.Elapse(time.Second) // until the last handler has returned

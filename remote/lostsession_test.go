@@ -61,7 +61,7 @@ func TestHandlersOfALostSessionCountAgainstConcurrency(t *testing.T) {
 						require.Equal(s, jobs, brokertest.Stats(s, s.b, "q").Ready, "other consumers can have all jobs")
 						require.Len(s, inspect.Consumers(t, s.b, "q"), 1, "the queue must not expire as unused")
 					}
-					for left := opts.Concurrency + jobs; left > 0; left-- {
+					for left := jobs; left > 0; left-- { // the jobs of the lost session are acked without running again
 						require.EqualValues(s, min(left, opts.Concurrency), h.running.Load(), "each slot is used again")
 						h.finish <- struct{}{}
 						brokertest.Elapse(time.Second)
