@@ -98,10 +98,12 @@ func (t *returnTimer) scan() {
 	w.mu.Lock()
 	running := slices.Clone(w.running)
 	w.mu.Unlock()
-	limit, next := w.Clock.Now()+model.Instant(whole/2), model.Never
+	now := w.Clock.Now()
+	limit, next := now+model.Instant(whole/2), model.Never
 	for _, h := range running {
 		switch deadline := h.unacked.Deadline(); {
 		case h.unacked.sub != t.sub || !h.lacksReturnTime():
+		case deadline <= now: // as after the process was suspended
 		case deadline > limit:
 			next = min(next, deadline)
 		case h.grantReturnTime(whole) != nil:

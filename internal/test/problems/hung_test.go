@@ -53,14 +53,14 @@ func TestHungPoolFailsOnlyLiveness(t *testing.T) {
 		queues, many   bool
 		shards, hungIn int // minutes
 	}{
-		"Work":          {hungIn: 11},
-		"shards":        {shards: 2, hungIn: 11},
-		"Prefetch":      {opts: bourse.WorkOptions{Prefetch: 50}, hungIn: 11},
-		"AutoPrefetch":  {opts: bourse.WorkOptions{AutoPrefetch: true}, hungIn: 11},
+		"Work":          {hungIn: 12},
+		"shards":        {shards: 2, hungIn: 12},
+		"Prefetch":      {opts: bourse.WorkOptions{Prefetch: 50}, hungIn: 12},
+		"AutoPrefetch":  {opts: bourse.WorkOptions{AutoPrefetch: true}, hungIn: 12},
 		"short Timeout": {opts: bourse.WorkOptions{Timeout: time.Second}, hungIn: 11},
 		"long Timeout":  {opts: bourse.WorkOptions{Timeout: time.Hour}, hungIn: 71},
-		"WorkQueues":    {queues: true, hungIn: 11},
-		"HandleMany":    {many: true, hungIn: 11},
+		"WorkQueues":    {queues: true, hungIn: 12},
+		"HandleMany":    {many: true, hungIn: 12},
 	} {
 		q := minuteJobs
 		q.Shards = c.shards
@@ -110,7 +110,7 @@ func TestHungPoolNeedsAllHandlersAndWaitingJobs(t *testing.T) {
 		elapse(time.Hour)
 		f.send(2, good)
 		require.True(f, liveAfter(10*time.Minute), "the second handler is not hung yet")
-		require.False(f, liveAfter(2*time.Minute))
+		require.False(f, liveAfter(3*time.Minute))
 
 		require.NoError(f, f.b.Pause(f.Context(), "q"))
 		require.True(f, liveAfter(time.Minute), "paused")
