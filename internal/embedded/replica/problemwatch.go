@@ -144,6 +144,9 @@ func (w *problemWatch) appliedLocked() {
 }
 
 func (w *problemWatch) watchTroubledLocked() {
+	if !w.log.IsOpen() { // A replay may fail, and nothing would then stop the timers. The machine keeps its list until Replica.Opened.
+		return
+	}
 	m := w.state.MachineLocked()
 	if !w.env.Log.Enabled(context.Background(), slog.LevelWarn) {
 		m.TakeTroubled(func(model.QueueID) {})

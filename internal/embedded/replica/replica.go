@@ -174,6 +174,7 @@ func (r *Replica) Opened(log engine.Log) {
 	r.Stats.beginCountingLocked(nil)
 	r.Queues.reportEndingLocked()
 	r.Leader.logOpenedLocked()
+	r.problems.appliedLocked()
 }
 
 // Alone reports whether the replica is the only copy of its state.

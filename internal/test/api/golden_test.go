@@ -367,9 +367,11 @@ func TestNewerVersionRefused(t *testing.T) {
 			c.newer(dir)
 			before := filesOf(t, dir)
 			for range 2 {
-				_, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
+				clock := brokertest.NewClock()
+				_, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir, Clock: clock})
 				require.ErrorIs(t, err, bourse.ErrForeignDir)
 				require.NotErrorIs(t, err, bourse.ErrStorage)
+				require.Zero(t, brokertest.Pending(clock), "the replay has left timers behind")
 				require.Equal(t, before, filesOf(t, dir), "the directory was changed")
 			}
 		})
