@@ -17,7 +17,7 @@ import (
 func TestArrivals(t *testing.T) {
 	for _, dir := range []string{"", t.TempDir()} {
 		ctx, clock := context.Background(), bourse.NewTestClock(time.Unix(1e9, 0))
-		b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir, Clock: clock})
+		b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir, InMemory: dir == "", Clock: clock})
 		require.NoError(t, err)
 		defer b.Close()
 		q := bourse.Queue{Name: "q", Priorities: 2, Retry: bourse.Backoff{Min: time.Hour, AtTail: true}}

@@ -743,7 +743,7 @@ func TestPendingBytesComeBack(t *testing.T) {
 func TestSmoke(t *testing.T) {
 	dir := t.TempDir()
 	for _, d := range []string{"", dir} {
-		b, err := bourse.NewBroker(ctx, bourse.Options{Dir: d})
+		b, err := bourse.NewBroker(ctx, bourse.Options{Dir: d, InMemory: d == ""})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 		for i := range 10 {

@@ -303,7 +303,7 @@ func TestClockSetBackOverRuns(t *testing.T) {
 func TestClockSetBeforeSummer(t *testing.T) {
 	clock := newWallClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"}, bourse.Schedule{Name: "s", Cron: "30 2 * * *",
-		TimeZone: "Europe/Berlin", Message: bourse.Message{RoutingKey: "q"}})
+		TimeZone: "Europe/Berlin", CatchUp: bourse.CatchUpSkip, Message: bourse.Message{RoutingKey: "q"}})
 	clock.set(time.Date(2030, 3, 30, 12, 0, 0, 0, time.UTC).Sub(clock.Now()))
 	clock.pass(t, b, 2*day)
 	require.Equal(t, []string{"s@2030-03-31T01:00:00Z", "s@2030-04-01T00:30:00Z"}, fires(t, b, "q"))

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
@@ -179,7 +180,7 @@ func TestShardPerQueueLimits(t *testing.T) {
 	clock := &standingClock{make(chan func(), 10)}
 	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: new(storage.MemFS)})
 	require.NoError(t, err)
-	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: perQueue{e}, Clock: clock})
+	b, err := bourse.NewBroker(ctx, brokertest.Defaults(bourse.Options{Engine: perQueue{e}, Clock: clock}))
 	require.NoError(t, err)
 	defer func() { require.NoError(t, b.Close()) }()
 	require.NoError(t, b.Declare(ctx,

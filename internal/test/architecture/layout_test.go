@@ -65,7 +65,7 @@ var layout = map[string]struct {
 	}},
 	"internal/embedded/commandlog": {tests: append([]string{"internal/clock"}, testModules...), imports: []string{
 		"engine", "internal/chans", "internal/errtext", "internal/localengine", "internal/machine", "internal/model", "internal/payload",
-		"internal/embedded/brokerenv", "storage", "internal/direct",
+		"internal/embedded/brokerenv", "storage", "internal/direct", "internal/backend",
 	}},
 	"internal/embedded/replicastate": {tests: append([]string{"engine"}, testModules...), imports: []string{
 		"internal/invariant", "internal/machine", "internal/model", "internal/embedded/brokerenv",
