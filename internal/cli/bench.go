@@ -138,7 +138,8 @@ type benchRun struct {
 }
 
 func (l benchOptions) measure(c *call) (m benchResult, err error) {
-	opts := bourse.Options{InMemory: l.Durability == "memory", Logger: silent}
+	// A transient queue blocks its publishers at less than half of the limit.
+	opts := bourse.Options{InMemory: l.Durability == "memory", MemoryLimit: 4 * benchBacklog, Logger: silent}
 	if !opts.InMemory {
 		opts.Dir, err = os.MkdirTemp(l.parent, "bourse-bench-")
 		if err != nil {
