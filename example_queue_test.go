@@ -453,7 +453,7 @@ func ExampleSchedule() {
 	defer os.RemoveAll(dir)
 	clock := bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
 	report := bourse.Schedule{
-		Name: "report", Cron: "0 9 * * MON-FRI", TimeZone: "Europe/Berlin", CatchUp: bourse.CatchUpOne,
+		Name: "report", Cron: "0 9 * * MON-FRI", TimeZone: "Europe/Berlin",
 		Message: bourse.Message{RoutingKey: "reports", Body: []byte("write it")},
 	}
 	for range 2 {

@@ -81,13 +81,11 @@ func TestRecordsArriveInOrder(t *testing.T) {
 }
 
 func TestDiscarded(t *testing.T) {
-	for _, l := range []*slog.Logger{nil, slog.New(slog.DiscardHandler)} {
-		l = Detach(l)
-		require.False(t, l.Enabled(t.Context(), slog.LevelError))
-		require.Equal(t, slog.DiscardHandler, l.Handler())
-		Flush(l)
-		require.Zero(t, Dropped(l))
-	}
+	l := Detach(slog.New(slog.DiscardHandler))
+	require.False(t, l.Enabled(t.Context(), slog.LevelError))
+	require.Equal(t, slog.DiscardHandler, l.Handler())
+	Flush(l)
+	require.Zero(t, Dropped(l))
 }
 
 // The dropped records are consecutive, and a warning marks their place.

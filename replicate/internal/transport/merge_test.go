@@ -18,7 +18,7 @@ func replicate(group, term, after, entries, commit uint64) pb.Message {
 	return m
 }
 
-func accept(group, term, index uint64) pb.Message {
+func accepted(group, term, index uint64) pb.Message {
 	return pb.Message{Type: pb.ReplicateResp, ShardID: group, Term: term, LogIndex: index}
 }
 
@@ -31,11 +31,11 @@ func TestMerge(t *testing.T) {
 			frame{replicate(1, 1, 4, 2, 3), replicate(2, 1, 6, 1, 0), replicate(1, 1, 6, 1, 4), replicate(1, 1, 7, 0, 5)},
 			frame{replicate(1, 1, 4, 3, 5), replicate(2, 1, 6, 1, 0)},
 		},
-		"answers":           {frame{accept(1, 1, 5), accept(1, 1, 7), accept(2, 1, 7)}, frame{accept(1, 1, 7), accept(2, 1, 7)}},
+		"answers":           {frame{accepted(1, 1, 5), accepted(1, 1, 7), accepted(2, 1, 7)}, frame{accepted(1, 1, 7), accepted(2, 1, 7)}},
 		"a gap":             {sent: frame{replicate(1, 1, 4, 1, 3), replicate(1, 1, 6, 1, 3)}},
 		"entries again":     {sent: frame{replicate(1, 1, 4, 2, 3), replicate(1, 1, 4, 2, 3)}},
-		"another term":      {sent: frame{replicate(1, 1, 4, 1, 3), replicate(1, 2, 5, 1, 3), accept(2, 1, 5), accept(2, 2, 5)}},
-		"rejections":        {sent: frame{accept(1, 1, 4), reject, reject, accept(1, 1, 5)}},
+		"another term":      {sent: frame{replicate(1, 1, 4, 1, 3), replicate(1, 2, 5, 1, 3), accepted(2, 1, 5), accepted(2, 2, 5)}},
+		"rejections":        {sent: frame{accepted(1, 1, 4), reject, reject, accepted(1, 1, 5)}},
 		"a message between": {sent: frame{replicate(1, 1, 4, 1, 3), heartbeat, replicate(1, 1, 5, 1, 3)}},
 	} {
 		if c.want == nil {
@@ -48,7 +48,7 @@ func TestMerge(t *testing.T) {
 func TestARepeatedAnswerIsSentAgainLater(t *testing.T) {
 	var g merger
 	for second, want := range []int{1, 0, 1} {
-		require.Len(t, g.merge([]pb.Message{accept(1, 1, 5)}, time.Unix(int64(second), 0), 2*time.Second), want)
+		require.Len(t, g.merge([]pb.Message{accepted(1, 1, 5)}, time.Unix(int64(second), 0), 2*time.Second), want)
 	}
 }
 
