@@ -22,7 +22,6 @@ type Flag struct {
 	Usage string
 
 	fromEnvironment bool
-	unlisted        bool   // it only spells out the default, so the help leaves it out
 	parameter       string // of a filter: its name in the API, if that is not Name
 }
 

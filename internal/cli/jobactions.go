@@ -54,7 +54,7 @@ func (c *call) chosenJobAction() (chosen *jobAction, _ error) {
 	}
 	switch {
 	case (c.given("rate") || c.given("run-orphans") || c.given("skip-orphans")) && !option[bool](c, "replay"):
-		return nil, errors.New("-rate and -run-orphans need -replay")
+		return nil, errors.New("-rate, -run-orphans and -skip-orphans need -replay")
 	case chosen == nil && (c.given("all") || c.given("yes")):
 		return nil, errors.New("-all and -yes need an action: -run, -replay, -cancel or -abort")
 	case chosen != nil && c.given("limit"):

@@ -73,8 +73,7 @@ func (api *apiClient) countOrphans(queue, one string, filter url.Values) (all or
 	}
 }
 
-// skipOrphansFlag is in scripts that also run against an earlier release.
-var skipOrphansFlag = Flag{Name: "skip-orphans", Default: false, unlisted: true}
+var skipOrphansFlag = Flag{Name: "skip-orphans", Default: false, Usage: "leave such dead letters without asking"}
 
 // orphanChoice is what a replay does with orphans.
 type orphanChoice uint8
@@ -103,7 +102,7 @@ func (o orphanChoice) runs(found orphanCount) bool {
 	return o == runOrphans || o == askOfOrphans && found.Orphans+found.Unknown > 0
 }
 
-// setOrphanParam also says when not to run orphans, since an earlier release would.
+// setOrphanParam also says when not to run orphans, since a server that is not upgraded yet would.
 func setOrphanParam(query url.Values, run bool) {
 	if run {
 		query.Set("run_orphans", "true")

@@ -45,9 +45,6 @@ func (p *Program) describe(c Command) CommandReference {
 
 func describeFlags(flags []Flag) (all []FlagReference) {
 	for _, f := range flags {
-		if f.unlisted {
-			continue
-		}
 		r := FlagReference{Name: f.Name, Arg: f.Arg, Usage: f.Usage}
 		if text := defaultText(f.Default); text != "" && !strings.Contains(f.Usage, "default") {
 			r.Usage += "; default " + text

@@ -130,7 +130,7 @@ func TestLoggingAndMetricsFollowTheDelivery(t *testing.T) {
 		"AckSync and Reject": {func(c call) error { return bourse.Reject(c.d.AckSync(c.ctx)) }, "done", "Done"},
 		"AckAndPublish":      {func(c call) error { return failing(c.d.AckAndPublish(c.ctx)) }, "done", "Done"},
 		"Abort":              {func(c call) error { return c.b.Abort(ctx, "q", c.d.ID) }, "aborted", "Aborted"},
-		"too late":           {func(call) error { return takes(ctx, time.Hour) }, "failed", "Failed"},
+		"too late":           {func(call) error { return takes(ctx, 2*time.Hour) }, "failed", "Failed"},
 		"the Work stops":     {func(c call) error { c.stop(); return context.Canceled }, "released", "Released"},
 		"the grace is over":  {func(c call) error { c.stop(); <-c.ctx.Done(); return failing(nil) }, "released", "Released"},
 	} {

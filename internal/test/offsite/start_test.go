@@ -36,7 +36,7 @@ var (
 )
 
 const (
-	newChain = "level=WARN msg=\"the bucket has no backup"
+	newChain = "level=INFO msg=\"the bucket has no backup"
 	restored = "restored from the bucket"
 )
 

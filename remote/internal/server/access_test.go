@@ -79,6 +79,7 @@ func withClientOfFeatures(t *testing.T, announced []string, f func(c *guardedCli
 			require.NoError(t, parts.Backend.AddSteps(t.Context(), a))
 		}
 		require.NoError(t, c.b.Delete(t.Context(), bourse.Queue{Name: "gone"}))
+		require.NoError(t, parts.Backend.CancelFlow(t.Context(), "queueless")) // or it would take steps for other queues
 		parts.Backend = releaseCounter{parts.Backend, &c.released}
 		c.allowAllBut()
 		c.srv, err = New(parts, Config{Lease: time.Minute, MaxClients: 2, Authorize: func(a Access) bool { return (*c.allow.Load())(a) }})
@@ -383,7 +384,7 @@ func TestEveryRequestHasAPermissionCase(t *testing.T) {
 
 	// Publishes and calls have cases, and commands need a consumer. The other frames concern only the session that sends them.
 	known := []byte{protocol.FramePublish, protocol.FrameCall, protocol.FrameCommand, protocol.FramePing, protocol.FrameCancel,
-		protocol.FrameBye}
+		protocol.FrameBye, protocol.FrameHandlerPublish, protocol.FrameHandlerCall}
 	for kind := range byte(protocol.FrameWelcome) {
 		if !slices.Contains(known, kind) {
 			require.ErrorContains(t, new(session).handle(kind, nil), "unknown frame kind", "a new frame needs a permission case")
