@@ -153,9 +153,13 @@ func scheduleWaitsForItsQueue(c *callers) {
 	s := bourse.Schedule{Name: c.x, Every: time.Second, CatchUp: bourse.CatchUpAll, Message: bourse.Message{RoutingKey: c.q}}
 	c.declare(s)
 	var due time.Time
-	testenv.Until(c, func() bool { // only the node that runs the schedules knows why one waits
-		for _, st := range inspect.Stats(c, c.next()).Schedules {
-			if st.Name == c.x && strings.Contains(st.Waiting, fmt.Sprintf("queue %q: not found", c.q)) {
+	testenv.Until(c, func() bool {
+		b := c.next()
+		stats := inspect.Stats(c, b)
+		for _, st := range stats.Schedules {
+			// Only the node that runs the schedules knows why one waits, and no client may have that node as its server.
+			explained := strings.Contains(st.Waiting, fmt.Sprintf("queue %q: not found", c.q))
+			if st.Name == c.x && (explained || stats.Cluster.Node != stats.Cluster.Leader && b.Clock().Now().Sub(st.Next) > 2*s.Every) {
 				due = st.Next
 				return true
 			}

@@ -2,6 +2,7 @@ package jobtest
 
 import (
 	"bytes"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -20,10 +21,17 @@ func (c *callers) publish(m bourse.Message) {
 }
 
 // await is like get, but waits for a message that is on its way.
-func (c *callers) await(queue string) *bourse.Delivery {
+func (c *callers) await(queue string) (d *bourse.Delivery) {
 	c.Helper()
-	c.awaitStats(queue, func(s bourse.QueueStats) bool { return s.Ready > 0 })
-	return c.get(queue)
+	for d == nil { // the statistics of another node may still count a message that has been taken
+		c.awaitStats(queue, func(s bourse.QueueStats) bool { return s.Ready > 0 })
+		var err error
+		d, err = c.next().Get(c.ctx, queue)
+		if !errors.Is(err, bourse.ErrEmpty) {
+			require.NoError(c, err)
+		}
+	}
+	return d
 }
 
 // awaitExchangeGone waits until no broker has the exchange.

@@ -106,7 +106,7 @@ func testClientsWaitForTheLastMember(t *testing.T) {
 	pretend(b.nodes[2], engine.Features()...)
 	c.ok(waits.Wait(c.ctx))
 	c.equal("[any_node job_rules clients delete_if workflows placement amqp timers flow_checks lookahead durable sessions amqp_parity "+
-		"named_nodes tenants tagged_state outages resilience]",
+		"named_nodes tenants tagged_state outages resilience safe_defaults]",
 		b.nodes[0].Features())
 	c.drain(c.q, "waits")
 }

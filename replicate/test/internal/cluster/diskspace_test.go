@@ -204,7 +204,7 @@ func testFullDisksAreDrained(t *testing.T) {
 		bourse.Queue{Name: "tracked", Status: bourse.StatusMemory{Window: time.Hour}},
 		bourse.Queue{Name: "jobs", DeadLetter: bourse.DeadLetter{RoutingKey: "dead"}},
 		bourse.Schedule{Name: "minutely", Every: time.Minute, Message: bourse.Message{RoutingKey: "runs"}}))
-	s.ok(s.at(0).Publish(s.ctx, bourse.Message{RoutingKey: "tracked", ID: "job"}))
+	s.ok(s.at(0).PublishBatch(s.ctx, []bourse.Message{{RoutingKey: "tracked", ID: "job"}, {RoutingKey: "tracked", ID: "with a successor"}}))
 	confirmed := s.fill("jobs", 0, 1, 2)
 	if confirmed < 30 || confirmed > 110 {
 		t.Fatalf("%d messages fit", confirmed)
@@ -232,9 +232,9 @@ func testFullDisksAreDrained(t *testing.T) {
 	s.ok(s.at(2).Delete(s.ctx, bourse.Queue{Name: "spare"}))
 
 	s.settle(1, "tracked", 1, func(d *bourse.Delivery) error {
-		s.is(d.AckAndPublish(s.ctx, bourse.Message{RoutingKey: "tracked"}), bourse.ErrDiskFull)
 		return errors.Join(d.SetResult([]byte("result")), d.AckSync(s.ctx))
 	})
+	s.settle(1, "tracked", 1, func(d *bourse.Delivery) error { return d.AckAndPublish(s.ctx, bourse.Message{RoutingKey: "tracked"}) })
 	status, err := s.at(1).Status(s.ctx, "tracked", "job")
 	s.ok(err)
 	if status.State != bourse.JobDone || status.Result != nil {

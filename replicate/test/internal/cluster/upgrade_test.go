@@ -124,7 +124,7 @@ func testFeatureWaitsForTheLastMember(t *testing.T) {
 	c.ok(versioned())
 	c.declare(deduplicating(c.r))
 	c.equal("1 [any_node job_rules clients delete_if workflows placement amqp timers flow_checks lookahead durable sessions amqp_parity "+
-		"named_nodes tenants tagged_state outages resilience]",
+		"named_nodes tenants tagged_state outages resilience safe_defaults]",
 		c.stored(c.r, func() {}), b.nodes[0].Features())
 }
 
