@@ -11,10 +11,12 @@ import (
 	"flag"
 	"fmt"
 	"log"
+	"log/slog"
 )
 
 func main() {
 	log.SetFlags(0)
+	slog.SetLogLoggerLevel(slog.LevelWarn) // each of five instances would log each change of the members
 	volume := flag.String("volume", "", "for an instance: where it keeps its data")
 	listen := flag.String("listen", "", "for an instance: its address; the arguments are the addresses to join")
 	flag.Parse()
