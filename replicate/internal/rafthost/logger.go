@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"regexp"
 	"sync"
 	"sync/atomic"
 
@@ -44,7 +45,18 @@ func (b bridged) SetLevel(logger.LogLevel)            {}
 func (b bridged) Debugf(format string, args ...any)   {}
 func (b bridged) Infof(format string, args ...any)    { b.log(slog.LevelDebug, format, args) }
 func (b bridged) Warningf(format string, args ...any) { b.log(slog.LevelDebug, format, args) }
-func (b bridged) Errorf(format string, args ...any)   { b.log(slog.LevelWarn, format, args) }
+
+// failedConnection matches the formats with which Dragonboat complains of one attempt to connect. Such an attempt fails in a healthy
+// cluster too, as when a node that starts sends to its own address. A member that stays away is reported as the problem unreachable.
+var failedConnection = regexp.MustCompile(`failed to (get a connection|get a job|connect) to %s`)
+
+func (b bridged) Errorf(format string, args ...any) {
+	level := slog.LevelWarn
+	if b == "transport" && failedConnection.MatchString(format) {
+		level = slog.LevelDebug
+	}
+	b.log(level, format, args)
+}
 
 func (b bridged) Panicf(format string, args ...any) {
 	b.log(slog.LevelError, format, args)

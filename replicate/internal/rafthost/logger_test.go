@@ -14,15 +14,16 @@ func TestLogger(t *testing.T) {
 		bridgeTo.Store(slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{Level: level})))
 		bridged("raft").Warningf("became %s", "leader")
 		bridged("raft").Errorf("failed %d", 7)
+		bridged("transport").Errorf("Nodehost %s failed to get a connection to %s, %v", "a", "b", "refused")
 	}
 	before := bridgeTo.Load()
 	defer bridgeTo.Store(before)
 	log(slog.LevelInfo)
-	if got := text.String(); strings.Contains(got, "leader") || !strings.Contains(got, "failed 7") {
+	if got := text.String(); strings.Contains(got, "leader") || strings.Contains(got, "refused") || !strings.Contains(got, "failed 7") {
 		t.Errorf("at Info: %q", got)
 	}
 	log(slog.LevelDebug)
-	if got := text.String(); !strings.Contains(got, "became leader") {
+	if got := text.String(); !strings.Contains(got, "became leader") || !strings.Contains(got, "refused") {
 		t.Errorf("at Debug: %q", got)
 	}
 	defer func() {

@@ -148,6 +148,20 @@ func amqpClient(t *testing.T) {
 	stop(t, b)
 }
 
+// oneNode forms a cluster of one, and restarts it.
+func oneNode(t *testing.T) {
+	l := listen(t)
+	cfg := replicate.Config{Name: "web", Dir: t.TempDir(), Listen: l.Addr().String(), Expect: 1, Secret: secret}
+	require.NoError(t, l.Close())
+	for range 2 {
+		node, err := replicate.Start(cfg)
+		require.NoError(t, err)
+		b := open(t, bourse.Options{Engine: node})
+		work(t, b)
+		stop(t, b)
+	}
+}
+
 // cluster forms a cluster of three, restarts one node as a deploy does, stops all nodes at once, and does all that again.
 func cluster(t *testing.T) {
 	var join, dirs []string
@@ -208,6 +222,7 @@ func TestHealthyProgramLogsNoWarning(t *testing.T) {
 		"bucket, with Wait": {withBucket(true), 6},
 		"remote":            {remoteClient, 3},
 		"AMQP":              {amqpClient, 1},
+		"one node":          {oneNode, 10},
 		"cluster":           {cluster, 30},
 	} {
 		t.Run(name, func(t *testing.T) {
