@@ -110,7 +110,7 @@ func trailingError(rest []string) error {
 		return fmt.Errorf("%q is no field: the time zone belongs in TimeZone, by a name such as America/New_York", text)
 	case first == "AM", first == "PM":
 		return fmt.Errorf("%q is no field: write the hour from 0 to 23", text)
-	case yearLike.MatchString(first):
+	case yearLike.MatchString(first), text == "*": // AWS and Quartz end with a field for the year
 		return fmt.Errorf("a year is not supported: leave out %q to run in every year, or set Message.DeliverAt to publish once", text)
 	}
 	return fmt.Errorf("leave out %q: only times belong here, and the consumer of the message does the work", text)

@@ -167,7 +167,8 @@ func TestCronRefused(t *testing.T) {
 		{"@daily /usr/bin/backup", `leave out "/usr/bin/backup"`},
 		{"0 0 12 ? * MON-FRI 2030", `leave out "2030"`}, // Quartz
 		{"0 12 * * ? *", `leave out "*"`},               // AWS
-		{"0 12 ? * MON *", `leave out "*"`},
+		{"0 9 ? * MON-FRI *", `a year is not supported: leave out "*" to run in every year`},
+		{"0 0 9 ? * MON-FRI *", "a year is not supported"},
 		{"@reboot", "when the program starts"},
 		{"@REBOOT /usr/bin/x", "when the program starts"},
 		{"@every 5m", "belongs in Every"}, {"@Every 5m", "belongs in Every"}, {"@every_minute", "belongs in Every"},
