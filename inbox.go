@@ -86,14 +86,17 @@ func (i *Inbox) Done(ctx context.Context, d *Delivery) error {
 }
 
 // Handle returns a Handler that acks messages which were seen before, and passes the others to h. If h returns nil, it calls Done,
-// even if ctx has ended, unless h has suspended a durable job.
+// even if ctx has ended, unless h has suspended a durable job. If that is too late, and the job comes back to the same Work, Done is
+// called without h.
 func (i *Inbox) Handle(h Handler) Handler {
 	return func(ctx context.Context, d *Delivery) error {
 		seen, err := i.Seen(ctx, d)
 		if err != nil || seen {
 			return err
 		}
-		if err := h(ctx, d); err != nil || d.Suspended() {
+		if result, ok := d.unacked.TakeLatePart(inboxPart); ok {
+			d.unacked.Result.Store(result)
+		} else if err := h(ctx, d); err != nil || d.Suspended() {
 			return err
 		}
 		err = i.Done(ctx, d)
@@ -102,10 +105,14 @@ func (i *Inbox) Handle(h Handler) Handler {
 		}
 		if err != nil {
 			d.unacked.AckCancelledStep() // Done may have refused a cancelled step, whose flow must still learn of the success.
+			d.unacked.NoteLatePart(inboxPart, d.unacked.Result.Load())
 		}
 		return err
 	}
 }
+
+// inboxPart names the handler behind an inbox among the late successes of a Work. A plain ack of such a job would not record its ID.
+const inboxPart = "inbox"
 
 // lateDoneTimeout keeps a stalled log or a lost server from holding a handler whose context has ended.
 const lateDoneTimeout = 5 * time.Second

@@ -154,6 +154,9 @@ func (c *call) commit(ctx context.Context) error {
 	case refused(err):
 		return c.describe(err)
 	case err != nil:
+		if c.write.Kind == model.EntryStep { // a step that always outlasts its delivery would repeat its effect with each retry
+			r.queue.unacked.NoteLatePart(c.part(), new(c.write.Value))
+		}
 		err = c.describe(err)
 		r.end(err)
 		return err
@@ -167,6 +170,9 @@ func (c *call) commit(ctx context.Context) error {
 	r.journal = r.journal.With(c.entry)
 	return nil
 }
+
+// part names the step c among the late successes of a Work. Like Run.Key, it differs after Continue.
+func (c *call) part() string { return c.r.identity + c.write.Name }
 
 // describe adds the call to err. An error that no retry can cure becomes a rejection.
 func (c *call) describe(err error) error {

@@ -18,7 +18,8 @@ import (
 // which resets the failures of the job. It is decoded from that JSON in the first run too, so all runs see the same value.
 //
 // If f succeeds, its value is committed even if ctx has ended meanwhile. A commit that fails for a temporary reason is repeated until the
-// ack deadline. Steps do not extend that deadline, so long ones need WorkOptions.AutoExtend.
+// ack deadline. Steps do not extend that deadline, so long ones need WorkOptions.AutoExtend. If f succeeds after its delivery has ended,
+// and the job comes back to the same Work, that run commits the value without a call of f.
 //
 // An error of f is returned as it is, so Reject and RetryAfter work, and the step may be called again. If the handler goes on to another
 // call instead, the error is stored first, and later runs get it without a call of f. Test it with errors.Is and errors.As, since == and
@@ -42,6 +43,10 @@ func Step[T any](ctx context.Context, r *Run, name string, f func(ctx context.Co
 	var v T
 	c := call{r: r, what: "step", write: model.JournalWrite{Kind: model.EntryStep, Name: name}, decode: decoderOf(&v)}
 	c.effect = func() error {
+		if late, ok := r.queue.unacked.TakeLatePart(c.part()); ok {
+			c.write.Value = *late
+			return nil
+		}
 		result, err := f(stepcontext.With(ctx, stepcontext.Step{Job: r.identity, Generation: r.journal.Generation(), Name: name}))
 		if err != nil {
 			return err
