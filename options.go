@@ -57,7 +57,8 @@ type Options struct {
 	// only its own publishers; see also Queue.Exclusive.
 	//
 	// Acks, deliveries, dead-lettering, AckAndPublish, schedules and Replay never block. A publish with the context of a Handler blocks
-	// only at about twice the limit, so that workers can drain a backlog.
+	// only at about twice the limit, and there fails after 10 seconds, so that workers can drain a backlog. If memory stays full, queues
+	// with fewer than 1,000 messages accept publishes again, within a further 1/8 of the limit.
 	MemoryLimit int64
 
 	// ScheduleWait is how long stored schedules are held after a start, so that a new release can change or remove a schedule before its

@@ -294,7 +294,7 @@ const (
 	// DeadLetterHead is DropHead, but guarantees that evicted messages are dead-lettered. DeadLetter must have an Exchange or RoutingKey.
 	DeadLetterHead
 	// Block applies backpressure: publishes wait for room in FIFO order. Publish gives up when its context ends, while the Confirm of
-	// PublishAsync stays pending until there is room.
+	// PublishAsync stays pending until there is room. A handler that publishes to its own queue may wait for itself.
 	Block
 )
 

@@ -5,6 +5,7 @@ package remote_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/durable"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
@@ -155,6 +157,69 @@ func TestAPipelineDrainsWithinTwiceTheMemoryLimit(t *testing.T) {
 		})
 		brokertest.Elapse(time.Second)
 		require.EqualValues(t, jobs*successors, done.Load())
+	})
+}
+
+// The successors wait behind the jobs that have yet to publish theirs, so no handler that waits for room would ever get any.
+func TestSuccessorsBeyondTheReserveDoNotStallTheirQueue(t *testing.T) {
+	const jobs = 100
+	hereAndRemote(t, littleMemory, func(t *testing.T, b *bourse.Broker) {
+		require.NoError(t, b.Declare(ctx, bourse.JobQueue("first")))
+		_, err := firstJob.SubmitBatch(ctx, b, make([][]byte, jobs))
+		require.NoError(t, err)
+		var successors atomic.Int64
+		startWork(t, b, "first", bourse.Mux(firstJob.Handle(func(ctx context.Context, body []byte, _ *bourse.Delivery) error {
+			if len(body) > 0 {
+				successors.Add(1)
+				return nil
+			}
+			_, err := firstJob.Enqueue(ctx, b, make([]byte, 256<<10))
+			return err
+		})))
+		brokertest.Elapse(3 * time.Hour)
+		require.EqualValues(t, jobs, successors.Load())
+		require.NotZero(t, brokertest.Stats(t, b, "first").Failed, "the reserve was used up")
+	})
+}
+
+// No context tells the publishes of such a loop from those of other publishers.
+func TestASubscriptionPassesMessagesOnAtTheMemoryLimit(t *testing.T) {
+	onDisk := func(t *testing.T) bourse.Options {
+		return bourse.Options{Engine: brokertest.OnFS(t, new(storage.MemFS)), MemoryLimit: leastMemory}
+	}
+	hereAndRemote(t, onDisk, func(t *testing.T, b *bourse.Broker) {
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "first"}, bourse.Queue{Name: "next"}))
+		batch := make([]bourse.Message, 500)
+		for n := 0; !inspect.Stats(t, b).Memory.Full; n++ {
+			for i := range batch { // a message group takes memory
+				batch[i] = bourse.Message{RoutingKey: "first", GroupID: fmt.Sprintf("%0200d", n*len(batch)+i)}
+			}
+			brief, cancel := context.WithTimeout(ctx, time.Second)
+			_ = b.PublishBatch(brief, batch) // the last one is refused
+			cancel()
+		}
+		startWork(t, b, "next", func(context.Context, *bourse.Delivery) error { return nil })
+		s := brokertest.Consume(t, b, "first", 0)
+		brief, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		for range brokertest.Stats(t, b, "first").Enqueued / 2 {
+			d, err := s.Next(brief)
+			require.NoError(t, err)
+			require.NoError(t, b.PublishAsync(brief, bourse.Message{RoutingKey: "next"}).Wait(brief))
+			require.NoError(t, d.Ack())
+		}
+		require.False(t, inspect.Stats(t, b).Memory.Full)
+	})
+}
+
+func TestAStuckQueueOfABrokerInMemoryBlocksNoShortQueue(t *testing.T) {
+	hereAndRemote(t, littleMemory, func(t *testing.T, b *bourse.Broker) {
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "events"}, bourse.JobQueue("first")))
+		brokertest.Consume(t, b, "events", 0)
+		_, err := publishUntilRefused(b, bourse.Message{RoutingKey: "events", Body: make([]byte, 64<<10)})
+		require.ErrorIs(t, err, bourse.ErrMemoryFull)
+		stored, _ := publishUntilRefused(b, bourse.Message{RoutingKey: "first"})
+		require.Equal(t, model.LongBacklogMessages, stored)
 	})
 }
 

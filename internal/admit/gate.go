@@ -26,6 +26,7 @@ import (
 type Gate struct {
 	maxCount     int64 // fixed, as maxBytes is
 	maxBytes     int64
+	afterFunc    AfterFunc
 	memory       memoryLimit
 	overfull     overfull
 	shares       shares
@@ -50,6 +51,8 @@ type Gate struct {
 	long      longQueues
 	heldWake  chan struct{} // closed when the result of heldLocked may have changed; nil while nobody waits for that
 
+	stopStallTimer func() bool // see watchMemoryLocked; guarded by mu
+
 	deferredMu sync.Mutex // guards deferred and Deferred.element; a leaf lock that may be taken under a replica lock
 	deferred   list.List  // of *Deferred, in order of arrival
 }
@@ -60,6 +63,8 @@ type waiter struct {
 	failFast bool       // it fails, and does not wait, when memory is full
 	handler  bool       // see backend.ForHandler
 	admitted chan error // capacity 1
+
+	stopTimer func() bool // see watchHandlerLocked; guarded by Gate.mu
 
 	targets     []model.QueueID // see Request
 	noAllowance bool            // likewise
@@ -159,9 +164,11 @@ func (g *Gate) Await(ctx context.Context, r Request) error {
 
 // awaitTargets returns when no target of r holds up its own publishers. The caller holds up no other publish meanwhile.
 func (g *Gate) awaitTargets(ctx context.Context, r *Request, handler bool) error {
+	var stalled *bool // guarded by mu; nil until a handler waits
 	for {
 		g.mu.Lock()
 		why := g.heldLocked(r, handler)
+		givesUp := stalled != nil && *stalled
 		if why != nil && g.heldWake == nil {
 			g.heldWake = make(chan struct{})
 		}
@@ -172,6 +179,13 @@ func (g *Gate) awaitTargets(ctx context.Context, r *Request, handler bool) error
 		}
 		if r.FailFast {
 			return errtext.Errorf("%w: %w", backend.ErrWouldBlock, why)
+		}
+		if givesUp {
+			return why
+		}
+		if handler && stalled == nil {
+			stalled = new(bool)
+			defer g.watchHeld(stalled)()
 		}
 		g.heldCount.Add(1)
 		_, changed := chans.Await(ctx, wake)
@@ -219,6 +233,10 @@ func (g *Gate) wait(ctx context.Context, w *waiter) error {
 	g.impatient = g.impatient || w.failFast || w.handler
 	g.waiterCount.Add(1)
 	g.admitLocked()
+	if w.handler && len(w.admitted) == 0 {
+		g.watchHandlerLocked(w)
+		defer g.endWatch(w)
+	}
 	g.mu.Unlock()
 	if err, known := chans.Await(ctx, w.admitted); known {
 		return err
@@ -264,6 +282,7 @@ func (g *Gate) admitLocked() {
 		if !g.tryAdd(w.bytes, w.frees) {
 			g.undo(w.bytes)
 			if w.frees || !g.memory.full.Load() || !g.overtakeLocked() {
+				g.watchMemoryLocked()
 				return
 			}
 			continue
@@ -311,10 +330,14 @@ func (g *Gate) Close(why error) {
 	g.waiterCount.Add(1 - int64(len(g.waiters)))
 	g.waiters = nil
 	g.wakeHeldLocked()
+	if g.stopStallTimer != nil {
+		g.stopStallTimer()
+	}
 }
 
 // Init sets the limits, before the first use.
-func (g *Gate) Init(pending int, pendingBytes, memory int64) {
+func (g *Gate) Init(pending int, pendingBytes, memory int64, afterFunc AfterFunc) {
+	g.afterFunc = afterFunc
 	g.maxCount = int64(pending)
 	g.maxBytes = pendingBytes
 	g.memory.open(memory)

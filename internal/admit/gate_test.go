@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -36,7 +37,7 @@ func TestBudgetShares(t *testing.T) {
 
 // A broker that is full of IDs, which no consumer frees, admits one message at a time.
 func TestBudgetOfIDs(t *testing.T) {
-	g := &Gate{maxCount: 100, maxBytes: 1 << 30}
+	g := &Gate{maxCount: 100, maxBytes: 1 << 30, afterFunc: never}
 	g.memory.open(MinMemory)
 	g.AddUsage(model.MemoryUsage{IDs: MinMemory})
 	require.NoError(t, g.Acquire(context.Background(), 1, false))
@@ -59,7 +60,7 @@ func TestBudgetOfIDs(t *testing.T) {
 
 // An operation that frees memory waits only behind other such operations.
 func TestGateFreesFirst(t *testing.T) {
-	g := &Gate{maxCount: 1, maxBytes: 1 << 30}
+	g := &Gate{maxCount: 1, maxBytes: 1 << 30, afterFunc: never}
 	g.memory.open(MinMemory)
 	ctx := context.Background()
 	require.NoError(t, g.Acquire(ctx, 1, false))
@@ -89,7 +90,7 @@ func TestGateFreesFirst(t *testing.T) {
 // than high, and nobody is left waiting at the end.
 func TestGateWithinBudget(t *testing.T) {
 	const publishers, each = 8, 1500
-	g := &Gate{maxCount: 6, maxBytes: 1 << 30}
+	g := &Gate{maxCount: 6, maxBytes: 1 << 30, afterFunc: never}
 	g.memory.open(MinMemory)
 	var all, consumers sync.WaitGroup
 	var gaveUp, inside atomic.Int64
@@ -148,7 +149,7 @@ func TestAlarmGoesToTheBrokerThatUsesTheMost(t *testing.T) {
 	var large, blocked Gate
 	pool := NewPool(MinMemory)
 	for _, g := range []*Gate{&large, &blocked} {
-		g.Init(10, MinMemory, MinMemory)
+		g.Init(10, MinMemory, MinMemory, never)
 		pool.Join(g)
 	}
 	large.AddTransient(MinMemory)
@@ -161,3 +162,6 @@ func TestAlarmGoesToTheBrokerThatUsesTheMost(t *testing.T) {
 	large.AddTransient(-MinMemory)
 	require.False(t, large.AlarmLasts())
 }
+
+// never is an AfterFunc whose timers do not fire.
+func never(time.Duration, func()) func() bool { return func() bool { return true } }

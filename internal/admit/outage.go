@@ -9,16 +9,19 @@ import (
 )
 
 // allowance is the memory that short queues may take beyond the limit in an outage, which is when memory is full and a long backlog has
-// failed jobs. Such a backlog grows without any publish, and no consumer can free it for hours. A queue that is beyond
-// its share counts as an outage too, since dead letters and the publishes under way can take it far beyond.
+// failed jobs. Such a backlog grows without any publish, and no consumer can free it for hours. A stall counts as an outage
+// too. So does a queue that is beyond its share, since dead letters and the publishes under way can take it far beyond.
 //
 // Its use is measured from the moment when memory became full, in messages and bodies, because failures add neither. All queues count, so
 // a message that moves on from a short queue to a long one, such as a dead letter, does not make room for another.
 type allowance struct {
-	failing   atomic.Int64 // the queues with model.BacklogFailing
-	count     atomic.Int64 // the messages in the machines
-	baseCount atomic.Int64 // count when memory became full, with the unconfirmed publishes
-	baseBytes atomic.Int64 // likewise for memoryLimit.bodies
+	failing   atomic.Int64  // the queues with model.BacklogFailing
+	stalled   atomic.Bool   // memory has stayed full for stallAfter
+	always    atomic.Bool   // see Gate.AlwaysAllowShortQueues
+	fills     atomic.Uint64 // how often memory has become full
+	count     atomic.Int64  // the messages in the machines
+	baseCount atomic.Int64  // count when memory became full, with the unconfirmed publishes
+	baseBytes atomic.Int64  // likewise for memoryLimit.bodies
 }
 
 const (
@@ -28,6 +31,8 @@ const (
 
 // beginAllowance is called when memory becomes full, with the unconfirmed publishes.
 func (m *memoryLimit) beginAllowance(count, bytes int64) {
+	m.allowance.fills.Add(1)
+	m.allowance.stalled.Store(false)
 	m.allowance.baseCount.Store(m.allowance.count.Load() + count)
 	m.allowance.baseBytes.Store(m.bodies.Load() + min(bytes, m.high))
 }
@@ -101,12 +106,18 @@ func (g *Gate) countBacklogLocked(id model.QueueID, class model.BacklogClass, n 
 	}
 }
 
-// InOutage reports whether memory is full while this broker, or another of its pool, has a failing backlog or a queue beyond its share.
+// AlwaysAllowShortQueues is for a broker in memory. All its bodies count, so one consumer that is stuck fills the limit in seconds.
+func (g *Gate) AlwaysAllowShortQueues() { g.memory.allowance.always.Store(true) }
+
+// InOutage reports whether memory is full while this broker, or another of its pool, has an outage; see allowance.
 func (g *Gate) InOutage() bool {
 	if !g.memory.full.Load() {
 		return false
 	}
-	fails := func(g *Gate) bool { return g.memory.allowance.failing.Load() > 0 || g.shares.exceeded.Load() }
+	fails := func(g *Gate) bool {
+		a := &g.memory.allowance
+		return a.failing.Load() > 0 || a.stalled.Load() || a.always.Load() || g.shares.exceeded.Load()
+	}
 	if p := g.memory.pool.Load(); p != nil {
 		return slices.ContainsFunc(*p.gates.Load(), fails)
 	}

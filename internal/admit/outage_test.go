@@ -23,7 +23,7 @@ func publishTo(t *testing.T, g *Gate, bytes int64, targets ...model.QueueID) err
 func TestTheAllowanceIsBounded(t *testing.T) {
 	const mail, other = 1, 2
 	g := new(Gate)
-	g.Init(10, MinMemory, MinMemory)
+	g.Init(10, MinMemory, MinMemory, never)
 	g.AddUsage(model.MemoryUsage{Messages: MinMemory, Count: 100_000})
 	g.Reclassify(mail, model.BacklogShort, model.BacklogLong)
 	require.ErrorIs(t, publishTo(t, g, 0, other), backend.ErrMemoryFull, "nothing has failed")
@@ -47,7 +47,7 @@ func TestShortQueuesShareTheAllowanceWithTheirBodies(t *testing.T) {
 	const mail, fitting = 1, 4
 	const bodyBytes = MinMemory/allowanceShare/fitting - allowanceMessageBytes
 	g := new(Gate)
-	g.Init(10, MinMemory, MinMemory)
+	g.Init(10, MinMemory, MinMemory, never)
 	g.AddTransient(MinMemory)
 	g.Reclassify(mail, model.BacklogShort, model.BacklogFailing)
 	for i := range model.QueueID(fitting) {
@@ -72,7 +72,7 @@ func TestAnOutageBlocksNoOtherBrokerOfAPool(t *testing.T) {
 	var failing, other Gate
 	pool := NewPool(MinMemory)
 	for _, g := range []*Gate{&failing, &other} {
-		g.Init(10, MinMemory, MinMemory)
+		g.Init(10, MinMemory, MinMemory, never)
 		pool.Join(g)
 	}
 	failing.AddTransient(MinMemory)

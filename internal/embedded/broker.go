@@ -89,7 +89,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
 	b.Log = opts.Log
 	b.Compresses = opts.Compress
 	b.MaxBodyBytes = opts.MaxBodyBytes
-	b.Gate.Init(opts.MaxPending, opts.MaxPendingBytes, opts.MemoryLimit)
+	b.Gate.Init(opts.MaxPending, opts.MaxPendingBytes, opts.MemoryLimit, opts.Clock.AfterFunc)
 	b.Bodies.Init(opts.MemoryLimit)
 	b.routeCache.seed = maphash.MakeSeed()
 	b.forwarder = &forwarder{broker: b}

@@ -170,6 +170,9 @@ func (r *Replica) Opened(log engine.Log) {
 	r.Log.Open(log)
 	if local := r.Log.Local(); local != nil {
 		local.ApplyEarly(r.Consumers.ReleaseDurable)
+		if local.InMemory() {
+			r.env.Gate.AlwaysAllowShortQueues()
+		}
 	}
 	r.Stats.beginCountingLocked(nil)
 	r.Queues.reportEndingLocked()

@@ -18,6 +18,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
@@ -41,8 +42,15 @@ func narrow(t *testing.T, test func(t *testing.T, b *bourse.Broker), ds ...bours
 			require.Zero(t, accountedBytes(b), "of a closed broker")
 		}()
 		require.NoError(t, b.Declare(ctx, append(ds, bourse.Queue{Name: "t"}, bourse.Queue{Name: "d"})...))
+		countAsLong(b, "d")
 		test(t, b)
 	})
+}
+
+// countAsLong denies a queue the allowance that short queues have in a broker in memory, so that a test can see its publishers wait.
+func countAsLong(b *bourse.Broker, queue string) {
+	def, _ := nodeOf(b).Routes.Load().Named(queue)
+	nodeOf(b).Gate.Reclassify(def.ID, model.BacklogShort, model.BacklogLong)
 }
 
 // stuff fills the memory with numbered messages.
@@ -127,7 +135,7 @@ func TestMemoryLimitWaits(t *testing.T) {
 func stuffed(b *bourse.Broker) bool {
 	ended, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	return b.Publish(ended, bourse.Message{RoutingKey: "nowhere", Transient: true}) != nil
+	return b.Publish(ended, bourse.Message{RoutingKey: "d", TTL: bourse.NoWait}) != nil
 }
 
 // No publisher resumes until usage has fallen from the high to the low watermark.
@@ -282,6 +290,7 @@ func TestMemoryLimitCloses(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, MemoryLimit: leastMemory})
 		require.NoError(t, err)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "t"}, bourse.Queue{Name: "d"}))
+		countAsLong(b, "d")
 		stuff(t, b, "t")
 		waiting := lingers(t, b, 1, publishing(b, "d", "waits"))
 		atomic := lingers(t, b, 2, func() error { return b.PublishAtomic(ctx, []bourse.Message{{RoutingKey: "d"}}) })
@@ -295,6 +304,7 @@ func TestMemoryLimitCloses(t *testing.T) {
 // A single message may exceed the limit, and is admitted when the backlog is empty.
 func TestMemoryLimitLargeMessage(t *testing.T) {
 	narrow(t, func(t *testing.T, b *bourse.Broker) {
+		countAsLong(b, "t")
 		large := bourse.Message{RoutingKey: "t", Body: make([]byte, 10<<20)}
 		require.NoError(t, b.Publish(ctx, large))
 		waiting := lingers(t, b, 1, func() error { return b.Publish(ctx, large) })
