@@ -420,7 +420,7 @@ func (c *ttlCase) crash() {
 	defer func() { _ = recover() }()
 	s, err := c.p.Subscribe(c.ctx, c.name, bourse.SubscribeOptions{})
 	c.ok(err)
-	defer s.Close()
+	defer func() { _ = s.Close() }() // during the panic, which makes it a crash
 	_, err = s.Next(c.ctx)
 	c.ok(err)
 	panic("planted")

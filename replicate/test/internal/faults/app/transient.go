@@ -3,6 +3,7 @@ package app
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -66,6 +67,11 @@ type route struct {
 	bytes  int
 }
 
+// mayMissItsQueue reports whether r goes to a reply queue, which ends with its owner. A transient message is then dropped without an error.
+func (r route) mayMissItsQueue() bool {
+	return strings.HasPrefix(r.RoutingKey, replyInbox+".") && !r.Transient
+}
+
 // post makes one call. It reports whether the message was confirmed.
 func (p *poster) post(ctx context.Context, r route) bool {
 	a := p.app
@@ -86,7 +92,9 @@ func (p *poster) post(ctx context.Context, r route) bool {
 	r.Body = sizedBody(e.Name, r.bytes+p.number%200)
 	a.emitAs(history.Sends, e)
 	if err := a.broker.Publish(ctx, r.Message); err != nil {
-		a.expect("the publish of "+e.Name, err)
+		if !r.mayMissItsQueue() || !errors.Is(err, bourse.ErrNotFound) {
+			a.expect("the publish of "+e.Name, err)
+		}
 		a.emit(history.Event{Kind: history.NotSent, Name: e.Name, Text: err.Error()})
 		return false
 	}
