@@ -191,7 +191,7 @@ func runs(endings ...func(*probe, *bourse.Delivery)) func(*probe) {
 }
 
 func (p *probe) replay() {
-	done, err := p.b.Replay(p.t.Context(), p.queue+"-dead", bourse.ReplayOptions{})
+	done, err := p.b.Replay(p.t.Context(), p.queue+"-dead", bourse.ReplayOptions{RunOrphans: true}) // the flow of a step has ended
 	p.ok(err)
 	require.Equal(p.t, 1, done.Moved)
 }
@@ -286,7 +286,11 @@ func copies(change func(*probe, *bourse.Message)) func(*probe) {
 
 func toNewQueue(p *probe, m *bourse.Message) {
 	m.RoutingKey = fmt.Sprint(p.queue, len(p.results))
-	p.declare(bourse.Queue{Name: m.RoutingKey})
+	p.declare(p.queueForCopies(m.RoutingKey))
+}
+
+func (p *probe) queueForCopies(name string) bourse.Queue {
+	return bourse.Queue{Name: name, Dedup: bourse.Dedup{UntilDone: p.source == "unique"}}
 }
 
 func copiesThroughTheOutbox(p *probe) {
@@ -320,7 +324,7 @@ func fansOut(p *probe) {
 	p.declare(bourse.Exchange{Name: p.queue, Kind: bourse.Fanout})
 	queues := []string{p.queue + "-left", p.queue + "-right"}
 	for _, name := range queues {
-		p.declare(bourse.Queue{Name: name}, bourse.Binding{Exchange: p.queue, Queue: name})
+		p.declare(p.queueForCopies(name), bourse.Binding{Exchange: p.queue, Queue: name})
 	}
 	p.ok(p.b.Publish(p.t.Context(), m))
 	for _, name := range queues {

@@ -37,6 +37,7 @@ func TestTheRowsOfTheOldExampleAreRelayed(t *testing.T) {
 		}
 		in.exec("INSERT INTO outbox (id, route, created, message) VALUES ('corrupt', 'q', 1, ?)", []byte("no gob"))
 		require.Equal(t, 7, in.stats().Rows)
+		require.NoError(t, in.b.Update(t.Context(), bourse.Queue{Name: "q", Dedup: bourse.Dedup{UntilStarted: true}})) // one job is unique
 		in.run()
 		in.settled(3)
 		require.Empty(t, in.column("SELECT id FROM outbox"))
