@@ -42,7 +42,7 @@ func TestTemporaryQueuesAreNotInSpanNames(t *testing.T) {
 	run(t, otelbourse.Options{}, func(t *traced) {
 		require.NoError(t, t.b.Declare(t.ctx, bourse.Queue{Name: "fast", Transient: true}, bourse.Queue{Name: "wide", Shards: 2}))
 		for _, queue := range []string{"fast", "wide", "reply-to-a-client-that-left"} {
-			require.NoError(t, t.b.Publish(t.ctx, bourse.Message{RoutingKey: queue}))
+			require.NoError(t, t.b.Publish(t.ctx, bourse.Message{RoutingKey: queue, Transient: true}))
 		}
 		t.spans("send fast", "send wide", "send")
 	})

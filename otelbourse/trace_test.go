@@ -383,7 +383,7 @@ func TestHandlerThatStopsOrIsLate(t *testing.T) {
 
 		ctx, stop = context.WithCancel(t.ctx)
 		require.NoError(t, t.b.Work(ctx, "q", func(context.Context, *bourse.Delivery) error {
-			<-time.After(90 * time.Second)
+			<-time.After(150 * time.Second) // beyond the ack deadline, and the time to return
 			stop()
 			return nil
 		}, bourse.WorkOptions{Grace: time.Hour}))
