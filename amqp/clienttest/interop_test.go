@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"os/exec"
+	"strings"
 	"testing"
 	"time"
 
@@ -147,7 +148,10 @@ func TestPropertiesByteForByte(t *testing.T) {
 }
 
 func TestExample(t *testing.T) {
-	example := start(t, "the example", exec.Command(program(t, "examples/python"), "-python", python))
+	var printed strings.Builder
+	cmd := exec.Command(program(t, "examples/python"), "-python", python)
+	cmd.Stdout = &printed
+	example := start(t, "the example", cmd)
 	require.NoError(t, example.wait(t))
 	require.Equal(t, `Python: resize cat.png
 Go: cat.png is done after attempt 1
@@ -156,7 +160,8 @@ Python: resize flaky.png
 Go: flaky.png is done after attempt 2
 Python: resize notes.txt
 Go: notes.txt is dead after attempt 1
-`, example.log())
+`, printed.String())
+	require.Contains(t, example.log(), "a message is parked")
 
 	example = start(t, "the example", exec.Command(program(t, "examples/python"), "-python", "false"))
 	require.EqualError(t, example.wait(t), "exit status 1", "it must not wait for a worker that has failed")
