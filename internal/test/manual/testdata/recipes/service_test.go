@@ -49,7 +49,7 @@ func withService(t *testing.T, test func(ctx context.Context, t *testing.T, s *s
 }
 
 func (s *service) open(dir string) {
-	s.b = must(bourse.NewBroker(s.t.Context(), bourse.Options{Dir: dir, InMemory: dir == ""}))
+	s.b = must(bourse.NewBroker(s.t.Context(), bourse.Options{Dir: dir, InMemory: dir == "", Logger: slog.New(slog.DiscardHandler)}))
 }
 
 func (s *service) Enabled(context.Context, slog.Level) bool { return true }
