@@ -16,6 +16,10 @@ import (
 
 // Options configures a Handler. With the zero value, anyone who can reach the handler has full access.
 type Options struct {
+	// Password makes the handler ask for HTTP Basic authentication, with any user name.
+	Password string
+	// BehindLogin says that the program authenticates every request before it reaches the handler.
+	BehindLogin bool
 	// ReadOnly rejects every modifying request with status 403, and hides the actions in the web UI.
 	ReadOnly bool
 	// Prefix is the path under which the handler is mounted, as it appears in the URL.Path of its requests. Set it only if that path
