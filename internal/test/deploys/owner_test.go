@@ -111,7 +111,13 @@ func (w *world) checkContained(poison string, sound []string, delay time.Duratio
 		runs := w.jobs.runsOf(poison)
 		return len(runs) == 0 || runs[len(runs)-1].failures >= len(runs)-1-uncounted
 	}
-	isDone := func() bool { return w.jobs.haveSucceeded(sound...) && len(w.jobs.runsOf(poison)) > uncounted+1+more }
+	// If fewer crashes go uncounted than may, the backoff grows sooner, and the last of these runs is hours away. Three counted crashes show
+	// as much.
+	hasRunAgain := func() bool {
+		runs := w.jobs.runsOf(poison)
+		return len(runs) > uncounted+1+more || len(runs) > 0 && runs[len(runs)-1].failures >= 3+more
+	}
+	isDone := func() bool { return w.jobs.haveSucceeded(sound...) && hasRunAgain() }
 	w.must(delay+30*time.Minute, "the sound jobs run, and the poison runs again", func() bool { return isDone() || !isCounted() })
 	require.True(w.t, isCounted(), uncountedCrashes)
 	if testenv.Size(0, 1) == 0 { // The last crashes are hours apart.
