@@ -44,7 +44,7 @@ func newAMQPFixture(t *testing.T) (*fixture, *amqpServer) {
 		{Name: "@ -> /run/amqp.sock (2)", User: "bob", VHost: "shop", Peer: &net.UnixAddr{Name: "@", Net: "unix"}, Since: f.clock.Now()},
 		{Name: "third", User: "cy", VHost: "/", Since: f.clock.Now(), Channels: 10, Consumers: 10, Unacked: 10, Pending: 10, Blocked: true},
 	}
-	f.h = admin.Handler(f.b, admin.Options{AMQP: s})
+	f.h = admin.Handler(f.b, admin.Options{BehindLogin: true, AMQP: s})
 	return f, s
 }
 
@@ -83,7 +83,7 @@ func TestListAMQPConnections(t *testing.T) {
 func TestDropAMQPConnection(t *testing.T) {
 	f, s := newAMQPFixture(t)
 	line, readOnly := "DELETE /amqp-connections/"+url.PathEscape((*s)[1].Name), *f
-	readOnly.h = admin.Handler(f.b, admin.Options{AMQP: s, ReadOnly: true})
+	readOnly.h = admin.Handler(f.b, admin.Options{BehindLogin: true, AMQP: s, ReadOnly: true})
 	readOnly.fails("read_only", "", line)
 	f.fails("cross_origin", "", line, "Sec-Fetch-Site", "cross-site")
 	f.fails("invalid", "request", line+` {"force":true}`)

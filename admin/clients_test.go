@@ -110,7 +110,7 @@ func TestDisconnectClient(t *testing.T) {
 	f := newClientsFixture(t)
 	id := f.ok("GET /clients").text("clients.0.id")
 	line, readOnly := "DELETE /clients/"+id, *f
-	readOnly.h = admin.Handler(f.b, admin.Options{ReadOnly: true})
+	readOnly.h = admin.Handler(f.b, admin.Options{BehindLogin: true, ReadOnly: true})
 	readOnly.fails("read_only", "", line)
 	f.fails("cross_origin", "", line, "Sec-Fetch-Site", "cross-site")
 	f.fails("invalid", "request", line+` {"force":true}`)

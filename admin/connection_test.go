@@ -41,7 +41,7 @@ func (f *fixture) dialled(opts remote.ServerOptions) *fixture {
 
 func (f *fixture) on(b *bourse.Broker) *fixture {
 	near := *f
-	near.h = admin.Handler(b, admin.Options{})
+	near.h = admin.Handler(b, admin.Options{BehindLogin: true})
 	near.b = b
 	return &near
 }

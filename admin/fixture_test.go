@@ -36,7 +36,7 @@ func newFixtureWith(t *testing.T, opts bourse.Options, ds ...bourse.Declaration)
 	f := &fixture{t: t, ctx: t.Context(), clock: bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))}
 	opts.Clock = f.clock
 	f.b = brokertest.Open(t, opts, ds...)
-	f.h = admin.Handler(f.b, admin.Options{})
+	f.h = admin.Handler(f.b, admin.Options{BehindLogin: true})
 	return f
 }
 

@@ -14,11 +14,12 @@ import (
 	"github.com/boursemq/bourse/internal/server/httplimit"
 )
 
-// Options configures a Handler. With the zero value, anyone who can reach the handler has full access.
+// Options configures a Handler. With the zero value, it refuses every request that has not passed WithView, except the health probes.
 type Options struct {
-	// Password makes the handler ask for HTTP Basic authentication, with any user name.
+	// Password makes the handler ask for HTTP Basic authentication, with any user name. Beyond loopback, serve it over TLS. A byte order
+	// mark, and white space and quotes around it, are ignored, so it can be the content of a file. An empty password opens nothing.
 	Password string
-	// BehindLogin says that the program authenticates every request before it reaches the handler.
+	// BehindLogin says that the program authenticates every request before it reaches the handler. A Password is still required if set.
 	BehindLogin bool
 	// ReadOnly rejects every modifying request with status 403, and hides the actions in the web UI.
 	ReadOnly bool
@@ -39,9 +40,12 @@ type Options struct {
 	Backup bool
 }
 
-// Handler returns the web UI and the JSON API for b. It has no authentication, so wrap it in your own:
+// Handler returns the web UI and the JSON API for b. They can read every message and delete every queue, so say how they are protected:
 //
-//	mux.Handle("/admin/", requireLogin(admin.Handler(b, admin.Options{})))
+//	mux.Handle("/admin/", admin.Handler(b, admin.Options{Password: os.Getenv("ADMIN_PASSWORD")}))
+//
+// A program with a login of its own sets Options.BehindLogin instead, or calls WithView. With none of the three, the status is 403. Only
+// the probes below health/ answer without a login, as those of Health do.
 //
 // It works under any path prefix, with or without http.StripPrefix. The URL of the web UI may omit the trailing slash.
 // Exempt it from your CSRF middleware: the web UI sends no token, and the handler has its own protection; see Options.CrossOrigin.
@@ -53,7 +57,9 @@ func Handler(b *bourse.Broker, opts Options) http.Handler {
 	if opts.CrossOrigin == nil {
 		opts.CrossOrigin = http.NewCrossOriginProtection()
 	}
-	return &server{b: b, clock: b.Clock(), opts: opts, history: startHistory(b)}
+	s := &server{b: b, clock: b.Clock(), opts: opts, history: startHistory(b)}
+	s.guarded = s.guard(http.HandlerFunc(s.serveAdmitted))
+	return s
 }
 
 // server implements Handler. Its fields never change.
@@ -62,6 +68,7 @@ type server struct {
 	clock   bourse.Clock
 	opts    Options
 	history *history
+	guarded http.Handler // serveAdmitted, behind the protection that opts name
 }
 
 // requestTimeout is how long a request waits for the broker, for example for room in a full queue or for the other nodes of a cluster.
@@ -69,6 +76,15 @@ const requestTimeout = time.Minute
 
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
+	if hasView(r) {
+		s.serveAdmitted(w, r)
+		return
+	}
+	s.guarded.ServeHTTP(w, r)
+}
+
+// serveAdmitted serves a request whose sender has logged in.
+func (s *server) serveAdmitted(w http.ResponseWriter, r *http.Request) {
 	path, exact := s.belowMount(r)
 	if s.tryServeWebUI(w, r, path, exact) {
 		return

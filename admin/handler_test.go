@@ -55,7 +55,7 @@ func TestMountAnywhere(t *testing.T) {
 		"half stripped":           {"/a/queues", mux("/a/queues/", http.StripPrefix("/a", f.h))},
 		"like a route":            {"/queues", mux("/queues/", f.h)},
 		"like a route, stripped":  {"/queues", mux("/queues/", http.StripPrefix("/queues", f.h))},
-		"like a route, by option": {"/x/queues", admin.Handler(f.b, admin.Options{Prefix: "/x/queues/"})},
+		"like a route, by option": {"/x/queues", admin.Handler(f.b, admin.Options{BehindLogin: true, Prefix: "/x/queues/"})},
 		"like a route, in chi":    {"/x/queues", withPattern("/x/queues/*")},
 		"wildcards":               {"/t/queues/mq", mux("GET example.com/t/{tenant}/mq/{rest...}", f.h)},
 		"escaped":                 {"/my%20mq", mux("/my%20mq/", f.h)},
@@ -119,7 +119,7 @@ func TestAnyName(t *testing.T) {
 func TestGuards(t *testing.T) {
 	f := tourFixture(t)
 	readOnly := *f
-	readOnly.h = admin.Handler(f.b, admin.Options{ReadOnly: true})
+	readOnly.h = admin.Handler(f.b, admin.Options{BehindLogin: true, ReadOnly: true})
 	for _, line := range tour {
 		if strings.HasPrefix(line, "GET") {
 			readOnly.ok(line)
@@ -142,7 +142,7 @@ func TestGuards(t *testing.T) {
 
 	trusting := http.NewCrossOriginProtection()
 	require.NoError(t, trusting.AddTrustedOrigin("http://other.example"))
-	f.h = admin.Handler(f.b, admin.Options{CrossOrigin: trusting})
+	f.h = admin.Handler(f.b, admin.Options{BehindLogin: true, CrossOrigin: trusting})
 	assert.Equal(t, http.StatusOK, f.serve("PUT /queues/q", "Origin", "http://other.example").Code)
 }
 
@@ -162,9 +162,9 @@ func TestSamplingEnds(t *testing.T) {
 	tick := func() { brokertest.Advance(t, b, clock, 5*time.Second) }
 	tick()
 	idle := brokertest.Pending(clock)
-	kept := admin.Handler(b, admin.Options{})
+	kept := admin.Handler(b, admin.Options{BehindLogin: true})
 	for range 10 {
-		admin.Handler(b, admin.Options{})
+		admin.Handler(b, admin.Options{BehindLogin: true})
 	}
 	testenv.Until(t, func() bool { runtime.GC(); tick(); return brokertest.Pending(clock) <= idle+1 }, "handlers that nobody holds stop")
 	require.Equal(t, idle+1, brokertest.Pending(clock))

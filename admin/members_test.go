@@ -26,12 +26,12 @@ func TestChangingMembers(t *testing.T) {
 			if way == "through a connection" {
 				f.b = remotetest.Dial(t, remotetest.Serve(t, f.b, remote.ServerOptions{}))
 			}
-			f.h = admin.Handler(f.b, admin.Options{ReadOnly: true})
+			f.h = admin.Handler(f.b, admin.Options{BehindLogin: true, ReadOnly: true})
 			f.fails("read_only", "", "DELETE /cluster/members/3")
 			f.fails("read_only", "", "DELETE /cluster/members/3/removal")
 			f.fails("read_only", "", `PUT /cluster/voters {"voters":5}`)
 
-			f.h = admin.Handler(f.b, admin.Options{})
+			f.h = admin.Handler(f.b, admin.Options{BehindLogin: true})
 			f.fails("unsafe_change", "", "DELETE /cluster/members/2").
 				has(t, `{"error.message":"remove node 2: the change would cost the majority: node 3 is down"}`)
 			f.fails("not_found", "", "DELETE /cluster/members/9")

@@ -23,7 +23,7 @@ func (f *fixture) scrape() admintest.Metrics { return admintest.Scrape(f.t, admi
 
 // freshOverview does not come from the handler's cache.
 func (f *fixture) freshOverview() object {
-	f.h = admin.Handler(f.b, admin.Options{})
+	f.h = admin.Handler(f.b, admin.Options{BehindLogin: true})
 	return f.ok("GET /overview")
 }
 

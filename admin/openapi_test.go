@@ -261,7 +261,7 @@ func TestOpenAPITour(t *testing.T) {
 	}
 	delete(left, "GET /queues/{name}/revival") // see TestRevival
 	delete(left, "POST /queues/{name}/revival")
-	f.h = admin.Handler(f.b, admin.Options{Backup: true})
+	f.h = admin.Handler(f.b, admin.Options{BehindLogin: true, Backup: true})
 	f.ok("GET /backup")
 	delete(left, "GET /backup")
 	assert.Empty(t, left, "not called")

@@ -84,7 +84,7 @@ func TestTheCostOfFindingOrphans(t *testing.T) {
 	f := newFixture(t, bourse.Queue{Name: "q"})
 	parts := backend.PartsOf(f.b)
 	calls := &countingBackend{Backend: parts.Backend}
-	f.h = admin.Handler(backend.NewBroker(calls, parts.Clock, parts.Log).(*bourse.Broker), admin.Options{})
+	f.h = admin.Handler(backend.NewBroker(calls, parts.Clock, parts.Log).(*bourse.Broker), admin.Options{BehindLogin: true})
 	f.sendMany("q", 3, bourse.Message{})
 	f.kill("q", 3, "no")
 	f.ok("GET /queues/bourse.parked/orphans").has(t, `{"orphans":0}`)

@@ -102,18 +102,18 @@ func TestPlacingReplicas(t *testing.T) {
 			f, cluster := newPlacedFixture(t, bourse.Queue{Name: "q"})
 			if way == "through a connection" {
 				noAdmin := remote.ServerOptions{Authorize: func(a remote.Access) bool { return a.Action != remote.Administer }}
-				f.h = admin.Handler(remotetest.Dial(t, remotetest.Serve(t, f.b, noAdmin)), admin.Options{})
+				f.h = admin.Handler(remotetest.Dial(t, remotetest.Serve(t, f.b, noAdmin)), admin.Options{BehindLogin: true})
 				for _, line := range changes {
 					f.fails("denied", "", line)
 				}
 				f.b = remotetest.Dial(t, remotetest.Serve(t, f.b, remote.ServerOptions{}))
 			}
-			f.h = admin.Handler(f.b, admin.Options{ReadOnly: true})
+			f.h = admin.Handler(f.b, admin.Options{BehindLogin: true, ReadOnly: true})
 			for _, line := range changes {
 				f.fails("read_only", "", line)
 			}
 
-			f.h = admin.Handler(f.b, admin.Options{})
+			f.h = admin.Handler(f.b, admin.Options{BehindLogin: true})
 			f.fails("invalid", "replicas", `POST /cluster/rebalance {"replicas":2}`)
 			f.fails("invalid", "replicas", `POST /cluster/rebalance {}`)
 			f.fails("invalid", "request", `POST /cluster/rebalance`)

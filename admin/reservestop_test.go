@@ -32,7 +32,7 @@ func TestReservingAStop(t *testing.T) {
 	cluster.Answers <- bourse.ErrUnsafeChange
 	f.fails("unsafe_change", "", "POST /cluster/reserve-stop?wait_ms=50s")
 
-	f.h = admin.Handler(f.b, admin.Options{ReadOnly: true})
+	f.h = admin.Handler(f.b, admin.Options{BehindLogin: true, ReadOnly: true})
 	f.fails("read_only", "", "POST /cluster/reserve-stop")
 	f.h = admin.Health(f.b)
 	f.fails("no_route", "", "POST /cluster/reserve-stop")

@@ -52,12 +52,12 @@ func TestRevival(t *testing.T) {
 	f, cluster := newRevivalFixture(t)
 	local := f.b
 	noAdmin := remote.ServerOptions{Authorize: func(a remote.Access) bool { return a.Action != remote.Administer }}
-	f.h = admin.Handler(remotetest.Dial(t, remotetest.Serve(t, local, noAdmin)), admin.Options{})
+	f.h = admin.Handler(remotetest.Dial(t, remotetest.Serve(t, local, noAdmin)), admin.Options{BehindLogin: true})
 	f.fails("denied", "", "GET /queues/q/revival")
 	f.fails("denied", "", `POST /queues/q/revival {"plan":"3-abc"}`)
 
 	for i, b := range []*bourse.Broker{local, remotetest.Dial(t, remotetest.Serve(t, local, remote.ServerOptions{}))} {
-		f.h = admin.Handler(b, admin.Options{ReadOnly: true})
+		f.h = admin.Handler(b, admin.Options{BehindLogin: true, ReadOnly: true})
 		got := f.ok("GET /queues/q/revival")
 		got.has(t, `{"groups.0.survivor":"1","groups.0.missing":["2","3"],"groups.0.known_lost":7,
 			"groups.0.last_active":"2030-01-01T00:00:00Z","groups.0.queues":[{"name":"q","ready":4,"unacked":2,"delayed":0,"dying":0}]}`)
@@ -67,7 +67,7 @@ func TestRevival(t *testing.T) {
 		revive := `POST /queues/q/revival {"plan":"` + plan + `"}`
 		f.fails("read_only", "", revive)
 
-		f.h = admin.Handler(b, admin.Options{})
+		f.h = admin.Handler(b, admin.Options{BehindLogin: true})
 		f.fails("not_found", "", "GET /queues/other/revival")
 		f.fails("invalid", "plan", `POST /queues/q/revival {}`)
 		f.fails("invalid", "plan", `POST /queues/q/revival {"plan":"999-abc"}`)

@@ -27,7 +27,7 @@ func TestUserIDNeedsImpersonate(t *testing.T) {
 		f := newFixture(t, bourse.Queue{Name: "q"})
 		require.Contains(t, f.fails("denied", "", with(amqp.Properties{UserID: "bob"})).text("error.message"), "Options.Impersonate")
 		require.Zero(t, f.stats("q").Ready)
-		f.h = admin.Handler(f.b, admin.Options{Impersonate: true})
+		f.h = admin.Handler(f.b, admin.Options{BehindLogin: true, Impersonate: true})
 		f.ok(with(amqp.Properties{UserID: "bob"}))
 		newFixture(t, bourse.Queue{Name: "q"}).ok(with(amqp.Properties{AppID: "bob"}))
 	}

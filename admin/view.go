@@ -34,11 +34,14 @@ type VHostLink struct {
 
 type viewKey struct{}
 
-// WithView returns a copy of r that a Handler serves within v. Call it in the middleware that authenticates the user. What v does not
-// allow gets status 403.
+// WithView returns a copy of r that a Handler serves within v. What v does not allow gets status 403.
+//
+// The copy counts as logged in, even if Options.Password is set. So call WithView only after your middleware has authenticated the user.
 func WithView(r *http.Request, v View) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), viewKey{}, v))
 }
+
+func hasView(r *http.Request) bool { return r.Context().Value(viewKey{}) != nil }
 
 func viewOf(r *http.Request) View {
 	v, _ := r.Context().Value(viewKey{}).(View)

@@ -57,7 +57,7 @@ func BenchmarkBrowse(b *testing.B) {
 		}
 	}
 	require.NoError(b, broker.Close())
-	h := admin.Handler(brokertest.Open(b, opts), admin.Options{})
+	h := admin.Handler(brokertest.Open(b, opts), admin.Options{BehindLogin: true})
 	var took []float64
 	for i := 0; b.Loop(); i++ {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/queues/q/messages?limit=1000"+starts[i*333%1000], nil)
@@ -116,7 +116,7 @@ func BenchmarkWatch(b *testing.B) {
 }
 
 func watchOnce(b *testing.B, broker *bourse.Broker) {
-	server := httptest.NewServer(admin.Handler(broker, admin.Options{}))
+	server := httptest.NewServer(admin.Handler(broker, admin.Options{BehindLogin: true}))
 	defer server.Close()
 	<-time.After(*watchRound * 3 / 5) // so that the requests cannot share the figures of the sample
 	for _, path := range []string{"/overview", "/queues?sort=problems", "/queues/q0", "/queues/q0/messages", "/queues/q0/summary"} {

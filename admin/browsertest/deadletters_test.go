@@ -190,7 +190,7 @@ func TestOverviewTellsOfALostMajority(t *testing.T) {
 			return false
 		}
 		alone := httptest.NewRecorder()
-		admin.Handler(s.b, admin.Options{}).ServeHTTP(alone, r)
+		admin.Handler(s.b, admin.Options{BehindLogin: true}).ServeHTTP(alone, r)
 		var answer map[string]any
 		json.Unmarshal(alone.Body.Bytes(), &answer)
 		json.Unmarshal([]byte(`{"cluster":{"clustered":true,"node":"2"},"problem_counts":{"no_leader":30},

@@ -89,7 +89,7 @@ func (c *placement) amend(answer any) {
 func TestPlacement(t *testing.T) {
 	const name, fits = "<i>mail</i>", `test.all("html, .list, #sections").every((e) => e.scrollWidth <= e.clientWidth)`
 	s := newSite(t, bourse.Options{Engine: resizetest.New(t)})
-	cluster := &placement{api: admin.Handler(s.b, admin.Options{})}
+	cluster := &placement{api: admin.Handler(s.b, admin.Options{BehindLogin: true})}
 	s.intercept(cluster.serve)
 	p := s.open("#/cluster")
 	p.see("main", "Every member stores every queue")

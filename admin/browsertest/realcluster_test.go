@@ -62,12 +62,15 @@ func buildNodes(t *testing.T) *nodes {
 func (n *nodes) start(id int) {
 	args := []string{"-id", fmt.Sprint(id), "-dir", filepath.Join(n.dir, fmt.Sprint(id)), "-http", n.http[id]}
 	node := exec.CommandContext(n.t.Context(), filepath.Join(n.dir, "probes"), append(args, n.raft[1:]...)...)
+	node.Env = append(os.Environ(), "ADMIN_PASSWORD=s3cret")
 	node.Stderr = &bytes.Buffer{}
 	if err := node.Start(); err != nil {
 		n.t.Fatal(err)
 	}
 	n.running[id] = node
 }
+
+func (n *nodes) url(id int, path string) string { return "http://admin:s3cret@" + n.http[id] + path }
 
 func (n *nodes) kill(id int) {
 	if node := n.running[id]; node != nil {
@@ -86,7 +89,7 @@ func (n *nodes) cli(id int, path, args string, status int, phrases ...string) {
 	pace := time.Tick(100 * time.Millisecond) // each attempt is a process
 	testenv.Until(n.t, func() bool {
 		<-pace
-		cmd := exec.CommandContext(n.t.Context(), filepath.Join(n.dir, "bourse"), strings.Fields(args+" -at http://"+n.http[id]+path)...)
+		cmd := exec.CommandContext(n.t.Context(), filepath.Join(n.dir, "bourse"), strings.Fields(args+" -at "+n.url(id, path))...)
 		out, _ = cmd.CombinedOutput()
 		for _, phrase := range phrases {
 			if !strings.Contains(strings.Join(strings.Fields(string(out)), " "), phrase) {
@@ -100,7 +103,7 @@ func (n *nodes) cli(id int, path, args string, status int, phrases ...string) {
 // ask makes a request to node 1, and returns the body if it has that status.
 func (n *nodes) ask(method, path string, status int) string {
 	n.t.Helper()
-	request, _ := http.NewRequestWithContext(n.t.Context(), method, "http://"+n.http[1]+path, nil)
+	request, _ := http.NewRequestWithContext(n.t.Context(), method, n.url(1, path), nil)
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
 		n.t.Fatal(err)
@@ -123,7 +126,7 @@ func TestRealCluster(t *testing.T) {
 	n.start(3)
 	n.cli(1, "/admin", "cluster -wait 5m", 0, "ready: yes", "safe to stop: yes", "3 "+n.raft[3]+" up", "iB")
 	n.ask("PUT", "/admin/queues/mail", http.StatusOK)
-	p := openTab(t, "http://"+n.http[1]+"/admin/", "#/cluster")
+	p := openTab(t, n.url(1, "/admin/"), "#/cluster")
 	p.see("main", "Members up 3 of 3", "Safe to stop yes", n.raft[3])
 	p.picture("cluster-real-well")
 

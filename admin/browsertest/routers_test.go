@@ -174,7 +174,7 @@ func TestARefusedChangeIsExplained(t *testing.T) {
 func TestARouteForThePageAloneIsExplained(t *testing.T) {
 	s := newSite(t, bourse.Options{})
 	p := s.open("")
-	handler := admin.Handler(s.b, admin.Options{})
+	handler := admin.Handler(s.b, admin.Options{BehindLogin: true})
 	s.intercept(func(w http.ResponseWriter, r *http.Request) bool {
 		mux := http.NewServeMux()
 		mux.Handle("/ops/broker", handler)

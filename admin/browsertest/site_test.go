@@ -50,6 +50,7 @@ func (s *site) start(opts bourse.Options) {
 
 // serve mounts the handler below a prefix of two segments.
 func (s *site) serve(opts admin.Options) {
+	opts.BehindLogin = true
 	mux := http.NewServeMux()
 	mux.Handle("/ops/broker/", admin.Handler(s.b, opts))
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -83,7 +84,7 @@ type tab struct {
 // openTab opens base+fragment in a window that no other test uses meanwhile. The windows close with the browser.
 func openTab(t *testing.T, base, fragment string) *tab {
 	t.Helper()
-	p := &tab{t: t, base: strings.TrimSuffix(base, "/") + "/"}
+	p := &tab{t: t, base: strings.TrimSuffix(withoutLogin(base), "/") + "/"}
 	select {
 	case p.ctx = <-idle:
 	default:
@@ -113,6 +114,10 @@ func openTab(t *testing.T, base, fragment string) *tab {
 	return p
 }
 
+var loginInURL = regexp.MustCompile(`^http://[^/]*@`)
+
+func withoutLogin(url string) string { return loginInURL.ReplaceAllString(url, "http://") }
+
 func (p *tab) note(event any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -124,7 +129,7 @@ func (p *tab) note(event any) {
 			p.wrong = append(p.wrong, "the browser says: "+e.Entry.Text)
 		}
 	case *network.EventRequestWillBeSent:
-		rest, own := strings.CutPrefix(e.Request.URL, p.base)
+		rest, own := strings.CutPrefix(withoutLogin(e.Request.URL), p.base)
 		p.requests = append(p.requests, rest)
 		local := strings.HasPrefix(rest, "blob:") || strings.HasPrefix(rest, "data:image/svg+xml") // Chromium's own icon of a date field
 		path, _, _ := strings.Cut(rest, "?")

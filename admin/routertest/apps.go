@@ -57,8 +57,10 @@ type site struct {
 	covered bool // the CSRF middleware also covers the web UI
 }
 
-func (s site) told() http.Handler     { return admin.Handler(s.b, admin.Options{Prefix: s.prefix}) }
-func (s site) untold() http.Handler   { return admin.Handler(s.b, admin.Options{}) }
+func (s site) told() http.Handler {
+	return admin.Handler(s.b, admin.Options{BehindLogin: true, Prefix: s.prefix})
+}
+func (s site) untold() http.Handler   { return admin.Handler(s.b, admin.Options{BehindLogin: true}) }
 func (s site) stripped() http.Handler { return http.StripPrefix(s.prefix, s.untold()) }
 
 // proxied returns a proxy that removes the prefix and rewrites the Host header. The server behind it ends with the process.

@@ -11,14 +11,13 @@
 //	/healthz       liveness: 200 while the process is serving
 //	/readyz        readiness: 200 while it can accept sign-ups
 //
-// If ADMIN_PASSWORD is set in the environment, /admin/ and /metrics require it, with any user name. Otherwise the service listens only on
-// a loopback address. Ctrl-C or SIGTERM starts a graceful shutdown, and a second signal exits immediately.
+// /admin/ asks for the password in ADMIN_PASSWORD, with any user name. Without that variable, the service listens only on a loopback
+// address, and prints a random password in that address. Ctrl-C or SIGTERM starts a graceful shutdown, and a second signal exits at once.
 package main
 
 import (
 	"context"
-	"crypto/sha256"
-	"crypto/subtle"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -28,7 +27,6 @@ import (
 	"net"
 	"net/http"
 	"net/mail"
-	"net/url"
 	"os"
 	"os/signal"
 	"strings"
@@ -95,6 +93,11 @@ func run(ctx context.Context, c config, out io.Writer) error {
 		return err
 	}
 
+	login := ""
+	if c.password == "" {
+		c.password = rand.Text()
+		login = "admin:" + c.password + "@"
+	}
 	server := newServer(routes(b, c.password))
 	served := make(chan error, 1)
 	// server.Shutdown ends the server, and ctx ends the demo. run waits for both.
@@ -103,7 +106,7 @@ func run(ctx context.Context, c config, out io.Writer) error {
 	if c.demo {
 		background.Go(func() { demo(ctx, b) })
 	}
-	fmt.Fprintf(out, "Open http://%s/admin/\n", listener.Addr())
+	fmt.Fprintf(out, "Open http://%s%s/admin/\n", login, listener.Addr())
 
 	select {
 	case <-ctx.Done():
@@ -129,8 +132,8 @@ func newServer(h http.Handler) *http.Server {
 func routes(b *bourse.Broker, password string) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /{$}", http.RedirectHandler("/admin/", http.StatusFound))
-	mux.Handle("/admin/", protect(password, admin.Handler(b, admin.Options{})))
-	mux.Handle("GET /metrics", protect(password, admin.Metrics(b)))
+	mux.Handle("/admin/", admin.Handler(b, admin.Options{Password: password}))
+	mux.Handle("GET /metrics", admin.Metrics(b)) // names and counts, without a login
 
 	mux.HandleFunc("POST /signup", func(w http.ResponseWriter, r *http.Request) {
 		r.Body = http.MaxBytesReader(w, r.Body, 4096)
@@ -163,26 +166,6 @@ func routes(b *bourse.Broker, password string) http.Handler {
 		}
 	})
 	return http.NewCrossOriginProtection().Handler(mux)
-}
-
-// protect stands in for the login of your service. Anywhere but on loopback, a password needs TLS in front of it.
-func protect(password string, next http.Handler) http.Handler {
-	want := sha256.Sum256([]byte(password))
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_, given, _ := r.BasicAuth()
-		got := sha256.Sum256([]byte(given))
-		switch {
-		case password == "" && !isLoopback((&url.URL{Host: r.Host}).Hostname()):
-			// This guards against DNS rebinding: another site can point its own name at 127.0.0.1, and browsers then treat this service as
-			// that site.
-			http.Error(w, "use a loopback address, or set ADMIN_PASSWORD", http.StatusForbidden)
-		case password != "" && subtle.ConstantTimeCompare(got[:], want[:]) != 1:
-			w.Header().Set("WWW-Authenticate", `Basic realm="admin"`)
-			http.Error(w, "log in", http.StatusUnauthorized)
-		default:
-			next.ServeHTTP(w, r)
-		}
-	})
 }
 
 func isLoopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }

@@ -94,14 +94,14 @@ func TestRoutes(t *testing.T) {
 	if l := <-sent; l.To != "a@example.com" {
 		t.Errorf("sent %+v", l)
 	}
-	for _, path := range []string{"/admin/overview", "/metrics"} {
-		s.want(403, "loopback", "GET", path, "", func(r *http.Request) { r.Host = "rebound.example" })
-	}
+	_, address, _ := strings.Cut(s.base, "@")
+	s.base = "http://" + address
+	s.want(401, "", "GET", "/admin/overview", "")
 }
 
 func TestPassword(t *testing.T) {
 	s := start(t, config{password: "secret", send: pretendToSend()})
-	for _, path := range []string{"/admin/", "/admin/overview", "/metrics"} {
+	for _, path := range []string{"/admin/", "/admin/overview"} {
 		s.want(401, "", "GET", path, "")
 		s.want(401, "", "GET", path, "", func(r *http.Request) { r.SetBasicAuth("admin", "guess") })
 		s.want(200, "", "GET", path, "", func(r *http.Request) { r.SetBasicAuth("admin", "secret") })

@@ -1,28 +1,28 @@
 package main
 
 import (
-	"crypto/subtle"
+	"log/slog"
+	"net"
 	"net/http"
+	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 )
 
 func addAdmin(mux *http.ServeMux, b *bourse.Broker, password string) {
-	mux.Handle("/admin/", requirePassword(password, admin.Handler(b, admin.Options{Backup: true})))
-	mux.Handle("GET /metrics", requirePassword(password, admin.Metrics(b)))
+	mux.Handle("/admin/", admin.Handler(b, admin.Options{Password: password, Backup: true}))
 	mux.Handle("/health/", admin.Health(b)) // probes have no credentials
 }
 
-// requirePassword accepts any user name with the password. If the password is empty, it accepts nobody.
-func requirePassword(password string, next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_, given, _ := r.BasicAuth()
-		if password == "" || subtle.ConstantTimeCompare([]byte(given), []byte(password)) != 1 {
-			w.Header().Set("WWW-Authenticate", `Basic realm="admin"`)
-			http.Error(w, "wrong password", http.StatusUnauthorized)
-			return
-		}
-		next.ServeHTTP(w, r)
-	})
+// serveMetrics gives the metrics a private port: they have no login, and their counters show whether a sign-up was new.
+func serveMetrics(b *bourse.Broker, address string) error {
+	listener, err := net.Listen("tcp", address)
+	if err != nil {
+		return err
+	}
+	server := &http.Server{Handler: admin.Metrics(b), ReadTimeout: time.Minute}
+	go func() { slog.Error("no more metrics", "err", server.Serve(listener)) }() // ends with the process
+	slog.Info("serving metrics", "address", listener.Addr())
+	return nil
 }

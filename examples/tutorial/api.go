@@ -1,8 +1,6 @@
 package main
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -20,28 +18,11 @@ func addAPI(mux *http.ServeMux, b *bourse.Broker) {
 			return
 		}
 		if err := enqueueWelcome(r.Context(), b, email.Address); err != nil {
-			unavailable(w, err)
+			slog.Error("sign-up failed", "err", err)
+			http.Error(w, "try again later", http.StatusServiceUnavailable)
 			return
 		}
 		w.WriteHeader(http.StatusAccepted)
 		fmt.Fprintln(w, "accepted")
 	})
-
-	mux.HandleFunc("GET /signups/{email}", func(w http.ResponseWriter, r *http.Request) {
-		status, err := b.Status(r.Context(), "mail", welcomeID(r.PathValue("email")))
-		switch {
-		case errors.Is(err, bourse.ErrNotFound), errors.Is(err, bourse.ErrInvalid):
-			http.NotFound(w, r)
-		case err != nil:
-			unavailable(w, err)
-		default:
-			w.Header().Set("Content-Type", "application/json")
-			_ = json.NewEncoder(w).Encode(status) // it fails only if the client has gone
-		}
-	})
-}
-
-func unavailable(w http.ResponseWriter, err error) {
-	slog.Error("request failed", "err", err)
-	http.Error(w, "try again later", http.StatusServiceUnavailable)
 }

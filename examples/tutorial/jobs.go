@@ -20,17 +20,12 @@ var (
 
 func mailQueue() bourse.Queue {
 	q := bourse.JobQueue("mail")
-	q.Dedup = bourse.Dedup{Window: 24 * time.Hour}         // ignore a job whose ID was enqueued in the last day
-	q.Status = bourse.StatusMemory{Window: 24 * time.Hour} // remember for a day how each job has ended
+	q.Dedup = bourse.Dedup{Window: 24 * time.Hour} // ignore a job whose ID was enqueued in the last day
 	return q
 }
 
-func welcomeID(email string) string {
-	return "welcome-" + email
-}
-
 func enqueueWelcome(ctx context.Context, b *bourse.Broker, email string) error {
-	_, err := welcome.With(bourse.Message{ID: welcomeID(email)}).Enqueue(ctx, b, User{Email: email})
+	_, err := welcome.With(bourse.Message{ID: "welcome-" + email}).Enqueue(ctx, b, User{Email: email})
 	return err
 }
 

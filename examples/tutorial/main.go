@@ -52,6 +52,9 @@ func run() error {
 	mux := http.NewServeMux()
 	addAPI(mux, b)
 	addAdmin(mux, b, os.Getenv("ADMIN_PASSWORD"))
+	if err := serveMetrics(b, cmp.Or(os.Getenv("METRICS_ADDR"), "127.0.0.1:8081")); err != nil {
+		return err
+	}
 	server := &http.Server{Handler: mux, ReadTimeout: time.Minute}
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener) }() // ends with server.Shutdown

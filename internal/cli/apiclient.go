@@ -83,7 +83,7 @@ func (c *call) withAPI(openDir opener, as bourse.LocalOptions, f func(*apiClient
 	}
 	status, err := openOrJoin(c.ctx, c.dir, func() (int, error) {
 		return openDir(c.ctx, c.dir, as, func(_ context.Context, b *bourse.Broker) (int, error) {
-			api.transport = inProcess{admin.Handler(b, admin.Options{})}
+			api.transport = inProcess{ownHandler(b)}
 			api.offline = true
 			return exitOK, f(api)
 		})
@@ -95,6 +95,11 @@ func (c *call) withAPI(openDir opener, as bourse.LocalOptions, f func(*apiClient
 		c.status = exitCorrupt
 	}
 	return err
+}
+
+// ownHandler returns the API for the requests of this process. It needs no login, since the command has opened b with the user's rights.
+func ownHandler(b *bourse.Broker) http.Handler {
+	return admin.Handler(b, admin.Options{BehindLogin: true})
 }
 
 // inProcess is an http.RoundTripper without a network.

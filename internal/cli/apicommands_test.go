@@ -62,7 +62,7 @@ func served(t *testing.T, h http.Handler) string {
 
 func running(t *testing.T, dir string) testBroker {
 	b, mux := opened(t, dir), http.NewServeMux()
-	mux.Handle("/ops/queues/", http.StripPrefix("/ops/queues", admin.Handler(b, admin.Options{})))
+	mux.Handle("/ops/queues/", http.StripPrefix("/ops/queues", admin.Handler(b, admin.Options{BehindLogin: true})))
 	return testBroker{t, dir, served(t, mux) + "/ops/queues", b}
 }
 
@@ -279,7 +279,7 @@ func TestReplayThatFails(t *testing.T) {
 	p := running(t, filled(t))
 	require.NoError(t, p.b.Delete(ctx, bourse.Queue{Name: "mail"}))
 	p.fails("id bad: ", "replay", "-all")
-	p.at = served(t, admin.Handler(p.b, admin.Options{ReadOnly: true}))
+	p.at = served(t, admin.Handler(p.b, admin.Options{BehindLogin: true, ReadOnly: true}))
 	p.fails("this handler is read-only", "replay", "-all")
 }
 
@@ -321,9 +321,9 @@ func TestUnixSocket(t *testing.T) {
 		t.Skip("Wine has no such sockets")
 	}
 	p, mux := running(t, filled(t)), http.NewServeMux()
-	mux.Handle("/ops/", admin.Handler(p.b, admin.Options{}))
+	mux.Handle("/ops/", admin.Handler(p.b, admin.Options{BehindLogin: true}))
 	t.Chdir(t.TempDir()) // the path of a socket is short
-	for socket, h := range map[string]http.Handler{"plain.sock": admin.Handler(p.b, admin.Options{}), "prefix.sock": mux} {
+	for socket, h := range map[string]http.Handler{"plain.sock": admin.Handler(p.b, admin.Options{BehindLogin: true}), "prefix.sock": mux} {
 		l, err := net.Listen("unix", socket)
 		require.NoError(t, err)
 		server := &httptest.Server{Listener: l, Config: &http.Server{Handler: h}}
@@ -338,9 +338,22 @@ func TestUnixSocket(t *testing.T) {
 	p.fails("none.sock", "stats")
 }
 
+func TestProtectionOfAHandler(t *testing.T) {
+	p := running(t, filled(t))
+	p.at = served(t, admin.Handler(p.b, admin.Options{}))
+	p.fails("set admin.Options.Password", "stats")
+	p.fails("set admin.Options.BehindLogin", "backup", filepath.Join(t.TempDir(), "backup.tar"))
+	p.ok("cluster", "-probe", "live")
+
+	p.at = served(t, admin.Handler(p.b, admin.Options{Password: "s3cret\n"}))
+	p.fails("pass valid credentials", "stats")
+	p.at = strings.Replace(p.at, "//", "//me:s3cret@", 1)
+	p.ok("stats")
+}
+
 func TestLogin(t *testing.T) {
 	p := running(t, filled(t))
-	h := admin.Handler(p.b, admin.Options{})
+	h := admin.Handler(p.b, admin.Options{BehindLogin: true})
 	var redirected atomic.Bool
 	elsewhere := served(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { redirected.Store(true) }))
 	address := served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -393,7 +406,7 @@ func TestAnotherServer(t *testing.T) {
 		}
 	}
 	p := running(t, filled(t))
-	h := admin.Handler(p.b, admin.Options{})
+	h := admin.Handler(p.b, admin.Options{BehindLogin: true})
 	p.at = served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet {
 			panic(http.ErrAbortHandler)
@@ -440,7 +453,7 @@ func TestTailAndTopFollow(t *testing.T) {
 	dir := filled(t)
 	b := opened(t, dir)
 	var now atomic.Value
-	now.Store(admin.Handler(b, admin.Options{}))
+	now.Store(admin.Handler(b, admin.Options{BehindLogin: true}))
 	at := served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { now.Load().(http.Handler).ServeHTTP(w, r) }))
 	out, shows, interrupt := started(t, "-at", at, "tail", "jobs", "-n", "1")
 	_, topShows, interruptTop := started(t, "-at", at, "top", "-every", "100ms")
@@ -453,7 +466,7 @@ func TestTailAndTopFollow(t *testing.T) {
 	b = opened(t, dir)
 	require.NoError(t, b.PublishBatch(ctx, slices.Repeat([]bourse.Message{{RoutingKey: "jobs", Body: []byte("many")}}, 299)))
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "jobs", Body: []byte("the end")}))
-	now.Store(admin.Handler(b, admin.Options{}))
+	now.Store(admin.Handler(b, admin.Options{BehindLogin: true}))
 	shows("the end")
 	topShows("; 303 ready")
 	interrupt()
@@ -531,7 +544,7 @@ func TestRetryingJobs(t *testing.T) {
 
 func TestUnansweredQueriesAreNoEmptyBroker(t *testing.T) {
 	b, outage := brokertest.WithOutage(brokertest.Open(t, bourse.Options{}, bourse.Queue{Name: "jobs"}))
-	p := testBroker{t: t, at: served(t, admin.Handler(b, admin.Options{}))}
+	p := testBroker{t: t, at: served(t, admin.Handler(b, admin.Options{BehindLogin: true}))}
 	p.ok("stats")
 	outage.Stats.Store(true)
 	status, out, errs := p.run("", "stats")

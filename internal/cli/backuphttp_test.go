@@ -17,7 +17,7 @@ import (
 
 func TestBackupOverHTTP(t *testing.T) {
 	b := opened(t, filled(t))
-	allowed := admin.Handler(b, admin.Options{Backup: true, ReadOnly: true})
+	allowed := admin.Handler(b, admin.Options{BehindLogin: true, Backup: true, ReadOnly: true})
 	to, restored := t.TempDir(), filepath.Join(t.TempDir(), "restored")
 	testBroker{t: t, at: served(t, allowed)}.ok("backup", to)
 	status, _, errs := bourseOn("restore", filepath.Join(to, "bourse-backup.tar"), restored)
@@ -39,7 +39,7 @@ func TestBackupOverHTTP(t *testing.T) {
 		want    string
 		handler http.HandlerFunc
 	}{
-		{"admin.Options.Backup", admin.Handler(b, admin.Options{}).ServeHTTP},
+		{"admin.Options.Backup", admin.Handler(b, admin.Options{BehindLogin: true}).ServeHTTP},
 		{"permission to read all queues", restricted},
 		{"check the prefix", func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte("{}")) }},
 		{"is incomplete", cut(func(whole int) int { return whole / 2 })},

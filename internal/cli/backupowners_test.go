@@ -24,7 +24,9 @@ func (w withoutBrokerID) Write(p []byte) (int, error) {
 }
 
 func TestKeepDeletesOnlyTheBackupsOfItsBroker(t *testing.T) {
-	handler := func(b *bourse.Broker) http.Handler { return admin.Handler(b, admin.Options{Backup: true}) }
+	handler := func(b *bourse.Broker) http.Handler {
+		return admin.Handler(b, admin.Options{BehindLogin: true, Backup: true})
+	}
 	for name, serve := range map[string]func(*testing.T, *bourse.Broker) string{
 		"remote": func(t *testing.T, b *bourse.Broker) string {
 			return testBroker{t: t, b: b}.listening(loopback(t), nil).at

@@ -22,7 +22,7 @@ import (
 func TestClients(t *testing.T) {
 	shared := sharing(t, filled(t))
 	tcp := shared.listening(loopback(t), nil)
-	web := testBroker{t: t, at: served(t, admin.Handler(shared.b, admin.Options{}))}
+	web := testBroker{t: t, at: served(t, admin.Handler(shared.b, admin.Options{BehindLogin: true}))}
 	require.Equal(t, "no clients\n", web.ok("clients"))
 	for _, p := range []testBroker{web, shared, tcp} {
 		worker := remoteWorker(t, tcp.at)

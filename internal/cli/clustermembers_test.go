@@ -19,7 +19,7 @@ import (
 func resizable(t *testing.T) (testBroker, *resizetest.Resizer) {
 	cluster := resizetest.New(t)
 	b := brokertest.Open(t, bourse.Options{Engine: cluster})
-	return testBroker{t: t, b: b, at: served(t, admin.Handler(b, admin.Options{}))}, cluster
+	return testBroker{t: t, b: b, at: served(t, admin.Handler(b, admin.Options{BehindLogin: true}))}, cluster
 }
 
 func TestClusterRemove(t *testing.T) {
@@ -97,7 +97,7 @@ func TestClusterRefusals(t *testing.T) {
 		require.Empty(t, m.Change)
 	}
 
-	p.at = served(t, admin.Handler(p.b, admin.Options{ReadOnly: true}))
+	p.at = served(t, admin.Handler(p.b, admin.Options{BehindLogin: true, ReadOnly: true}))
 	p.fails("read-only", "cluster", "remove", "3")
 	running(t, t.TempDir()).fails("single process", "cluster", "voters", "3")
 	answering(t, `{"clustered":true}`).fails("earlier release", "cluster", "remove", "3")

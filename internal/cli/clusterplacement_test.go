@@ -58,7 +58,7 @@ func TestClusterRebalanceRefusals(t *testing.T) {
 	p.fails("not a cluster that places replicas", "cluster", "moves", "pause")
 	p.fails("not a cluster that places replicas", "cluster", "moves", "resume")
 
-	p.at = served(t, admin.Handler(p.b, admin.Options{ReadOnly: true}))
+	p.at = served(t, admin.Handler(p.b, admin.Options{BehindLogin: true, ReadOnly: true}))
 	p.fails("read-only", "cluster", "moves", "pause")
 	p.fails("read-only", "cluster", "rebalance", "3")
 	running(t, t.TempDir()).fails("single process", "cluster", "moves")

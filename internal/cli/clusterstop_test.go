@@ -19,7 +19,7 @@ import (
 func TestClusterReserveStop(t *testing.T) {
 	cluster := resizetest.NewStopper(resizetest.New(t))
 	b := brokertest.Open(t, bourse.Options{Engine: cluster})
-	api := admin.Handler(b, admin.Options{})
+	api := admin.Handler(b, admin.Options{BehindLogin: true})
 	p := testBroker{t: t, b: b, at: served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if user, password, _ := r.BasicAuth(); r.Method == http.MethodPost && user+":"+password != "admin:a password" {
 			w.WriteHeader(http.StatusUnauthorized)
@@ -60,7 +60,7 @@ func TestClusterReserveStop(t *testing.T) {
 
 // The first step of a rolling upgrade asks a node that does not have the route.
 func TestReserveStopOnAnEarlierRelease(t *testing.T) {
-	api := admin.Handler(brokertest.Open(t, bourse.Options{}), admin.Options{})
+	api := admin.Handler(brokertest.Open(t, bourse.Options{}), admin.Options{BehindLogin: true})
 	p := testBroker{t: t, at: served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/health/safe-to-stop" {
 			r.URL.Path = "/unknown"

@@ -136,7 +136,7 @@ func (c *call) onNew(dir string, f func(*apiClient) error) error {
 	if err != nil {
 		return err
 	}
-	err = f(&apiClient{ctx: c.ctx, base: "http://localhost", where: dir, transport: inProcess{admin.Handler(b, admin.Options{})}})
+	err = f(&apiClient{ctx: c.ctx, base: "http://localhost", where: dir, transport: inProcess{ownHandler(b)}})
 	return firstError(err, b.Close())
 }
 

@@ -107,7 +107,7 @@ func TestMistakesWithGroups(t *testing.T) {
 
 func TestGroupsOfAnEarlierRelease(t *testing.T) {
 	p := running(t, filled(t))
-	h := admin.Handler(p.b, admin.Options{})
+	h := admin.Handler(p.b, admin.Options{BehindLogin: true})
 	p.at = served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.URL.Path = strings.Replace(r.URL.Path, "/group", "/unknown", 1)
 		h.ServeHTTP(w, r)
@@ -129,7 +129,7 @@ func TestManyConfiguredGroups(t *testing.T) {
 		want = append(want, id)
 		require.NoError(t, b.PauseGroup(ctx, "q", id))
 	}
-	p := testBroker{t: t, at: served(t, admin.Handler(b, admin.Options{}))}
+	p := testBroker{t: t, at: served(t, admin.Handler(b, admin.Options{BehindLogin: true}))}
 	require.Equal(t, want, column(t, p.ok("groups", "q", "-configured", "-json"), "group_id"))
 	_, out, errs := p.run("", "groups", "q", "-configured", "-json", "-limit", "2")
 	require.Equal(t, want[:2], column(t, out, "group_id"))

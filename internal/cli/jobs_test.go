@@ -98,7 +98,7 @@ func TestJobs(t *testing.T) {
 func TestWaitAndPages(t *testing.T) {
 	b, polls := opened(t, t.TempDir()), 0
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", Status: bourse.StatusMemory{Window: time.Hour, List: true}}))
-	h := admin.Handler(b, admin.Options{})
+	h := admin.Handler(b, admin.Options{BehindLogin: true})
 	p := testBroker{t: t, b: b, at: served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		query := r.URL.Query()
 		if query.Has("wait_ms") {

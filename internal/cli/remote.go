@@ -15,7 +15,6 @@ import (
 	"unicode"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/remote"
 )
@@ -42,7 +41,7 @@ type connection struct {
 }
 
 func newConnection(b *bourse.Broker, where string) *connection {
-	return &connection{b: b, where: where, handler: sync.OnceValue(func() http.Handler { return admin.Handler(b, admin.Options{}) })}
+	return &connection{b: b, where: where, handler: sync.OnceValue(func() http.Handler { return ownHandler(b) })}
 }
 
 var hostAndPort = regexp.MustCompile(`^(\[[\w:.%-]+\]|[\w.-]*):\d+$`)

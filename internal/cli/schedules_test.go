@@ -43,7 +43,7 @@ func TestSchedulesOfAClosedDirectory(t *testing.T) {
 	b, err = bourse.NewBroker(ctx, bourse.Options{Dir: dir, Clock: clock})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, b.Close()) }()
-	out = testBroker{t: t, at: served(t, admin.Handler(b, admin.Options{}))}.ok("stats")
+	out = testBroker{t: t, at: served(t, admin.Handler(b, admin.Options{BehindLogin: true}))}.ok("stats")
 	require.Regexp(t, `schedule old: next .*, dropped 2; reaches no queue: exchange "mial": no such exchange\n`, out)
 }
 

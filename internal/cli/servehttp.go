@@ -13,6 +13,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/internal/server/accept"
+	"github.com/boursemq/bourse/internal/server/basicauth"
 )
 
 // newHTTPServer returns the server for the web UI, the metrics and the probes, without its handler.
@@ -71,22 +72,9 @@ func (cfg *serveConfig) routes(running context.Context, b *bourse.Broker, withUI
 		d.MountWebUI(mux, func(user, password string) bool { return cfg.login != nil && cfg.login.admits(user, password) })
 		return mux
 	}
-	mux.Handle("/admin/", requireLogin(cfg.login, admin.Handler(b, admin.Options{AMQP: amqp})))
-	mux.Handle("/admin/health/ready", requireLogin(cfg.login, ready))
+	mux.Handle("/admin/", basicauth.Require(cfg.login.admits, admin.Handler(b, admin.Options{BehindLogin: true, AMQP: amqp})))
+	mux.Handle("/admin/health/ready", basicauth.Require(cfg.login.admits, ready))
 	return mux
-}
-
-// requireLogin adds basic authentication to next.
-func requireLogin(login *uiLogin, next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		user, password, _ := r.BasicAuth()
-		if !login.admits(user, password) {
-			w.Header().Set("WWW-Authenticate", `Basic realm="bourse", charset="UTF-8"`)
-			http.Error(w, "a login is required", http.StatusUnauthorized)
-			return
-		}
-		next.ServeHTTP(w, r)
-	})
 }
 
 // probeSite is the handler of -probes. It answers before the broker is open, so that a long recovery does not fail the liveness probe.

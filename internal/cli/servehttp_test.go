@@ -53,7 +53,7 @@ func TestStalledScrapesAreEvicted(t *testing.T) {
 			ls := newListeners(slog.New(slog.NewTextHandler(&log, nil)))
 			defer ls.close()
 			mux := (&serveConfig{amqp: new(amqpConfig), definitions: new(definitionsConfig)}).routes(t.Context(), b, false)
-			mux.Handle("/admin/", admin.Handler(b, admin.Options{}))
+			mux.Handle("/admin/", admin.Handler(b, admin.Options{BehindLogin: true}))
 			for range 2 {
 				pipes := remotetest.NewPipes()
 				ls.startHTTP(mux, ls.limiter.Listen(pipes))

@@ -2,8 +2,6 @@ package cli
 
 import (
 	"context"
-	"crypto/sha256"
-	"crypto/subtle"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -14,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/internal/credential"
+	"github.com/boursemq/bourse/internal/server/basicauth"
 )
 
 // followCredential returns the content of s as credential does. If that comes from a file, reloads passes each later content to apply.
@@ -66,7 +65,7 @@ func (c *call) reportChangedSecret(reloads *reloader, s credentialSource) {
 // uiLogin is the login of the web UI. It is safe for concurrent use.
 type uiLogin struct {
 	origin string // for errors
-	hash   atomic.Pointer[[sha256.Size]byte]
+	digest atomic.Pointer[basicauth.Digest]
 }
 
 func (l *uiLogin) set(_ context.Context, text string) error {
@@ -77,14 +76,12 @@ func (l *uiLogin) set(_ context.Context, text string) error {
 	if len(logins) != 1 {
 		return fmt.Errorf("%s must hold one line USER:PASSWORD, and has %d", l.origin, len(logins))
 	}
-	l.hash.Store(new(sha256.Sum256([]byte(logins[0].User + ":" + logins[0].Password))))
+	l.digest.Store(new(basicauth.DigestOf(logins[0].User + ":" + logins[0].Password)))
 	return nil
 }
 
-// admits compares hashes, so that its timing reveals neither the login nor its length.
 func (l *uiLogin) admits(user, password string) bool {
-	got := sha256.Sum256([]byte(user + ":" + password))
-	return subtle.ConstantTimeCompare(got[:], l.hash.Load()[:]) == 1
+	return l.digest.Load().Matches(user + ":" + password)
 }
 
 // amqpLogins are the logins of the AMQP listener. They are safe for concurrent use.

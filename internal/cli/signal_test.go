@@ -87,7 +87,7 @@ func TestSignalThatWasAlreadyTaken(t *testing.T) {
 		return err
 	})(ctx, 0, d))
 	p.fails("already taken", "signal", "orders", "17", "add", "1")
-	api := served(t, admin.Handler(p.b, admin.Options{}))
+	api := served(t, admin.Handler(p.b, admin.Options{BehindLogin: true}))
 	testBroker{t: t, at: api}.fails("already taken", "signal", "orders", "17", "add", "1")
 	p.ok("signal", "orders", "17", "add", "2")
 }
@@ -127,7 +127,7 @@ func TestSignalInput(t *testing.T) {
 	p.fails("ValueBytesLimit", append(send, strings.Repeat("x", durable.ValueBytesLimit))...)
 	require.Empty(t, p.signalOf("later", "refused"))
 
-	h := admin.Handler(p.b, admin.Options{})
+	h := admin.Handler(p.b, admin.Options{BehindLogin: true})
 	p.at = served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.URL.Path = strings.Replace(r.URL.Path, "signals", "unknown", 1)
 		h.ServeHTTP(w, r)

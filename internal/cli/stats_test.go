@@ -53,7 +53,7 @@ func TestStatsTellRetryingFromScheduled(t *testing.T) {
 	d, err := b.Get(t.Context(), "mail")
 	require.NoError(t, err)
 	require.NoError(t, d.NackAfter(24*time.Hour))
-	server := httptest.NewServer(admin.Handler(b, admin.Options{}))
+	server := httptest.NewServer(admin.Handler(b, admin.Options{BehindLogin: true}))
 	_, err = b.CurrentStats(t.Context(), "mail")
 	require.NoError(t, err)
 	_, fromAPI, _ := bourseOn("stats", "-at", server.URL)

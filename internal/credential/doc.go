@@ -4,6 +4,6 @@
 // Files:
 //   - text.go: encodings and quotes, PEM files and tokens
 //   - secret.go: what keys are derived from, and texts that are secrets only by mistake
-//   - logins.go: lines of USER:PASSWORD
+//   - logins.go: lines of USER:PASSWORD, and a password alone
 //   - certificate.go: the name of a client with a certificate
 package credential

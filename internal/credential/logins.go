@@ -1,6 +1,7 @@
 package credential
 
 import (
+	"errors"
 	"regexp"
 	"slices"
 	"strconv"
@@ -44,6 +45,23 @@ func Logins(content string) ([]Login, error) {
 		all = append(all, login)
 	}
 	return all, nil
+}
+
+// Password returns the password in a file or a variable as a person would type it: without the white space and the quotes around it. It
+// is empty if there is none. The text of an error follows the name of the source.
+func Password(content string) (string, error) {
+	password := strings.TrimSpace(unquoted(strings.TrimSpace(decoded(content))))
+	switch {
+	case !utf8.ValidString(password):
+		return "", errors.New("is not in UTF-8; save it as text in that encoding")
+	case strings.ContainsAny(password, "\r\n"):
+		return "", errors.New("has several lines; keep only the password")
+	case strings.ContainsFunc(password, isInvisible):
+		return "", errors.New("has an invisible character; remove it")
+	case variable.MatchString(password):
+		return "", errNotExpanded
+	}
+	return password, nil
 }
 
 const quotes = "\"'`“”„‘’"

@@ -81,6 +81,8 @@ var (
 	errToken = errors.New("is a client's token, not the secret that tokens are made from")
 	errPath  = errors.New("is the path of a file; pass the content of that file")
 
+	errNotExpanded = errors.New("is a variable or a command that was not expanded; pass its value")
+
 	// generated matches what `bourse secret` and openssl print. A random password with symbols has no such long run without them.
 	generated = regexp.MustCompile(`^(?:[0-9a-fA-F]{32,}|[\w+/-]{43,})$`)
 	encoded   = regexp.MustCompile(`^[\w+/-]+={0,2}$`)
@@ -107,7 +109,7 @@ func Mistake(secret string) error {
 	case isPath(text):
 		return errPath
 	case variable.MatchString(text):
-		return errors.New("is a variable or a command that was not expanded; pass its value")
+		return errNotExpanded
 	case name != nil && keyword.MatchString(name[1]) && !encoded.MatchString(text):
 		return errors.New("begins with the name of a variable; keep only what follows the =")
 	case utf8.ValidString(text) && comment.MatchString(text):

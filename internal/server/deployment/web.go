@@ -5,6 +5,7 @@ import (
 	"path"
 
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/server/basicauth"
 	"github.com/boursemq/bourse/internal/server/users"
 )
 
@@ -58,8 +59,7 @@ func (ui webUI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	operator := ui.isOperator(name, password)
 	user, _ := checkPassword(d.Users(), name, password, r.RemoteAddr) // nil after an error, which grants nothing
 	if !operator && !user.MayManage() {
-		w.Header().Set("WWW-Authenticate", `Basic realm="bourse", charset="UTF-8"`)
-		http.Error(w, "a login is required, with the tag management, policymaker, monitoring or administrator", http.StatusUnauthorized)
+		basicauth.Challenge(w, "a login is required, with the tag management, policymaker, monitoring or administrator")
 		return
 	}
 	wanted, toOthers := r.PathValue("vhost"), "../"

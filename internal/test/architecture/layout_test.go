@@ -192,7 +192,7 @@ var layout = map[string]struct {
 		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/rabbitmq/amqpprop", "internal/jobs/orphan",
 		"admin/internal",
 		"internal/model", "internal/rabbitmq/amqpdefs", "internal/advice", "internal/server/httplimit", "internal/clock",
-		"internal/jobs/identity",
+		"internal/jobs/identity", "internal/credential", "internal/server/basicauth",
 	}},
 	"admin/internal/jsonc":    {tests: testModules},
 	"admin/internal/apierror": {imports: []string{".", "internal/backend", "internal/model"}, tests: testModules},
@@ -263,8 +263,9 @@ var layout = map[string]struct {
 	"internal/server/deployment": {tests: testModules, imports: []string{
 		".", "admin", "amqp", "remote", "storage", "internal/admit", "internal/rabbitmq/amqpdefs", "internal/backend", "internal/server/users",
 		"internal/server/accept", "internal/server/httplimit", "internal/credential", "internal/jobhealth", "internal/model",
-		"internal/offline/backupfile", "internal/offsite",
+		"internal/offline/backupfile", "internal/offsite", "internal/server/basicauth",
 	}},
+	"internal/server/basicauth": {},
 	"internal/server/httplimit": {tests: testModules, imports: []string{"internal/server/accept", "internal/clock"}},
 	"internal/server/openfiles": {},
 	"internal/bytesize":         {},
@@ -272,7 +273,7 @@ var layout = map[string]struct {
 	"internal/cli": {tests: append(testModules, "durable"), imports: []string{
 		"internal/diskhealth", "internal/offline/backupfile", "internal/offsite",
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/server/accept", "internal/server/deployment",
-		"engine",
+		"engine", "internal/server/basicauth",
 		"internal/advice", "internal/backend", "internal/server/httplimit", "internal/server/openfiles", "internal/bytesize", cliModule,
 	}},
 	"boursetest": {tests: append(testModules, "durable"), imports: []string{

@@ -58,6 +58,34 @@ func TestPrograms(t *testing.T) {
 			term.awaitExit()
 		})
 	}
+	t.Run("a stranger at the tutorial's service", func(t *testing.T) {
+		requireNoTraceOfSignUp(t, binary, fmt.Sprint("MANUAL_PROGRAM=", indexOf(programs, tutorial[len(tutorial)-1].program)))
+	})
+}
+
+// requireNoTraceOfSignUp compares what a caller without the password gets before and after a sign-up whose job fails.
+func requireNoTraceOfSignUp(t *testing.T, binary, selector string) {
+	term := newTerminal(t)
+	play := func(text string) { term.play(block{text: text}, binary, selector) }
+	curl := func(args string) string {
+		out := term.runCommand(block{}, `curl -s -w '%{http_code}' `+pageAddress+args)
+		for out.read() {
+		}
+		return out.all.String()
+	}
+	const email = "fay@unknown.example"
+	look := func() (responses []string) {
+		for _, path := range []string{"/signups/" + email, "/metrics", "/health/ready", "/admin/queues/mail/jobs/welcome-" + email} {
+			responses = append(responses, curl(path))
+		}
+		return append(responses, curl("/signups -d email="+email))
+	}
+	play("$ ADMIN_PASSWORD=tutorial go run .\nlistening address=")
+	before := look()
+	play("a message is parked")
+	require.Equal(t, before, look())
+	play("^C")
+	term.awaitExit()
 }
 
 // jobProgram returns the second program of the README's quick start, which the guide extends.

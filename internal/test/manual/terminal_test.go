@@ -17,12 +17,17 @@ import (
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
-// pageAddress is where the programs of the manual listen. The test moves them to a free port with the variable ADDR.
-const pageAddress = "127.0.0.1:8080"
+// pageAddress is where the programs of the manual listen, and pageMetrics where they serve their metrics. The test moves them to free
+// ports with the variables ADDR and METRICS_ADDR.
+const (
+	pageAddress = "127.0.0.1:8080"
+	pageMetrics = "127.0.0.1:8081"
+)
 
 var (
 	goRun     = regexp.MustCompile(`^\$ ((?:\w+=\S+ )*)go run \.(.*)$`)
 	listening = regexp.MustCompile(`listening address=(\S+)`)
+	metricsAt = regexp.MustCompile(`serving metrics address=(\S+)`)
 )
 
 // terminal plays the transcripts of one page, in one working directory. A transcript has these lines:
@@ -43,6 +48,7 @@ type terminal struct {
 	cmd         *exec.Cmd
 	output      *output
 	address     string
+	metrics     string
 	interrupted bool
 }
 
@@ -80,10 +86,13 @@ func (term *terminal) play(transcript block, binary, selector string) {
 			from = term.output
 		default:
 			require.NotNil(term.t, from, "%s: no program is running", transcript)
-			found, ok := from.await(strings.ReplaceAll(line, pageAddress, "…"))
+			found, ok := from.await(strings.NewReplacer(pageAddress, "…", pageMetrics, "…").Replace(line))
 			require.True(term.t, ok, "%s: the output lacks\n%s\nIt is:\n%s", transcript, line, &from.all)
 			if match := listening.FindStringSubmatch(found); match != nil {
 				term.address = match[1]
+			}
+			if match := metricsAt.FindStringSubmatch(found); match != nil {
+				term.metrics = match[1]
 			}
 		}
 	}
@@ -92,7 +101,7 @@ func (term *terminal) play(transcript block, binary, selector string) {
 func (term *terminal) start(binary string, args, env []string) {
 	cmd := exec.CommandContext(term.ctx, binary, args...)
 	cmd.Dir = term.dir
-	cmd.Env = slices.Concat(os.Environ(), env, []string{"ADDR=127.0.0.1:0", "DATA_DIR="})
+	cmd.Env = slices.Concat(os.Environ(), env, []string{"ADDR=127.0.0.1:0", "METRICS_ADDR=127.0.0.1:0", "DATA_DIR="})
 	pipe, err := cmd.StdoutPipe()
 	require.NoError(term.t, err)
 	cmd.Stderr = cmd.Stdout
@@ -111,6 +120,7 @@ func (term *terminal) awaitExit() {
 	err := term.cmd.Wait()
 	term.cmd = nil
 	term.address = ""
+	term.metrics = ""
 	term.interrupted = false
 	require.NoError(term.t, err, "the program's output is:\n%s", &term.output.all)
 }
@@ -119,7 +129,11 @@ func (term *terminal) runCommand(transcript block, command string) *output {
 	if strings.Contains(command, pageAddress) {
 		require.NotEmpty(term.t, term.address, "%s: the page has not shown that the program is listening", transcript)
 	}
-	cmd := exec.CommandContext(term.ctx, "bash", "-c", strings.ReplaceAll(command, pageAddress, term.address))
+	if strings.Contains(command, pageMetrics) {
+		require.NotEmpty(term.t, term.metrics, "%s: the page has not shown that the program serves metrics", transcript)
+	}
+	moved := strings.NewReplacer(pageAddress, term.address, pageMetrics, term.metrics).Replace(command)
+	cmd := exec.CommandContext(term.ctx, "bash", "-c", moved)
 	cmd.Dir = term.dir
 	cmd.Env = append(os.Environ(), "no_proxy=*")
 	text, err := cmd.CombinedOutput()

@@ -51,7 +51,7 @@ func newWorld(t *testing.T) *world {
 	w := &world{T: t, fs: new(storage.MemFS)}
 	w.b = w.open(bourse.Options{Engine: brokertest.OnFS(t, w.fs)})
 	w.samples = Declare(t.Context(), t, w.b, "q")
-	server := httptest.NewServer(admin.Handler(w.b, admin.Options{}))
+	server := httptest.NewServer(admin.Handler(w.b, admin.Options{BehindLogin: true}))
 	t.Cleanup(server.Close)
 	w.url = server.URL
 	return w

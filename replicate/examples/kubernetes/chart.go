@@ -1,7 +1,6 @@
 package main
 
 import (
-	"crypto/subtle"
 	"log"
 	"net"
 	"net/http"
@@ -24,8 +23,9 @@ func serveChart(b *bourse.Broker, cfg replicate.Config) error {
 	go serveHTTP(os.Getenv("BOURSE_PROBES"), probes)
 
 	// The preStop hook uses the HTTP API, and operators the web UI.
+	_, password, _ := strings.Cut(os.Getenv("BOURSE_LOGIN"), ":")
 	api := http.NewServeMux()
-	api.Handle("/admin/", withLogin(strings.TrimSpace(os.Getenv("BOURSE_LOGIN")), admin.Handler(b, admin.Options{})))
+	api.Handle("/admin/", admin.Handler(b, admin.Options{Password: password}))
 	go serveHTTP(os.Getenv("BOURSE_HTTP"), api)
 
 	// Backups, the CLI and other programs connect as clients.
@@ -44,16 +44,4 @@ func serveChart(b *bourse.Broker, cfg replicate.Config) error {
 func serveHTTP(address string, handler http.Handler) {
 	server := &http.Server{Addr: address, Handler: handler, ReadTimeout: time.Minute}
 	log.Fatal(server.ListenAndServe())
-}
-
-func withLogin(login string, next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		user, password, _ := r.BasicAuth()
-		if subtle.ConstantTimeCompare([]byte(user+":"+password), []byte(login)) != 1 {
-			w.Header().Set("WWW-Authenticate", `Basic realm="bourse"`)
-			http.Error(w, "a login is required", http.StatusUnauthorized)
-			return
-		}
-		next.ServeHTTP(w, r)
-	})
 }

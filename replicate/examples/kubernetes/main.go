@@ -63,7 +63,8 @@ func work(ctx context.Context, b *bourse.Broker) error {
 	web.HandleFunc("POST /signup", func(w http.ResponseWriter, r *http.Request) {
 		r.Body = http.MaxBytesReader(w, r.Body, 4096)
 		if _, err := welcome.Enqueue(r.Context(), b, r.FormValue("email")); err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			slog.Error("sign-up failed", "err", err) // the error can name the nodes, so it is not for the caller
+			http.Error(w, "try again later", http.StatusServiceUnavailable)
 		}
 	})
 	go serveHTTP(":9000", web) // ends with the process

@@ -1,7 +1,9 @@
 // Probes is an example of a node that serves health probes, metrics and the web UI. Start one process for each member:
 //
 //	cd replicate && go run ./examples/probes -id 1 -dir data1 -http 127.0.0.1:8081 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
-//	bourse cluster -at http://127.0.0.1:8081/admin
+//	bourse cluster -probe ready -at http://127.0.0.1:8081
+//
+// The web UI at /admin/ asks for the password in ADMIN_PASSWORD, with any user name.
 package main
 
 import (
@@ -52,7 +54,7 @@ func run(address string, cfg replicate.Config) error {
 	mux := http.NewServeMux()
 	mux.Handle("/health/", admin.Health(b)) // without a login: a kubelet has none
 	mux.Handle("GET /metrics", admin.Metrics(b))
-	mux.Handle("/admin/", admin.Handler(b, admin.Options{})) // outside of an example: behind your login
+	mux.Handle("/admin/", admin.Handler(b, admin.Options{Password: os.Getenv("ADMIN_PASSWORD")}))
 	server, failed := &http.Server{Addr: address, Handler: mux, ReadTimeout: time.Minute}, make(chan error, 1)
 	go func() { failed <- server.ListenAndServe() }() // until server.Close, so the probes also answer during Shutdown
 	select {

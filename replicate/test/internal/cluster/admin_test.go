@@ -17,7 +17,7 @@ func testAdminAtAnyNode(t *testing.T) {
 	call := func(method, target, body string) string {
 		turn++
 		w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctxOf(t), method, target, strings.NewReader(body))
-		admin.Handler(b.at(turn%3), admin.Options{}).ServeHTTP(w, r)
+		admin.Handler(b.at(turn%3), admin.Options{BehindLogin: true}).ServeHTTP(w, r)
 		return w.Body.String()
 	}
 	want := func(part, method, target, body string) string {

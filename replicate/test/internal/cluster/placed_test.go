@@ -665,7 +665,7 @@ func TestAProxyWithoutHostsCannotListConsumers(t *testing.T) {
 		require.ErrorIs(t, err, bourse.ErrNoQuorum)
 
 		page := httptest.NewRecorder()
-		admin.Handler(b, admin.Options{}).ServeHTTP(page, httptest.NewRequest("GET", "http://localhost/queues/q", nil))
+		admin.Handler(b, admin.Options{BehindLogin: true}).ServeHTTP(page, httptest.NewRequest("GET", "http://localhost/queues/q", nil))
 		require.Contains(t, page.Body.String(), `"stale"`)
 	})
 }

@@ -75,7 +75,7 @@ func TestClientsAndHTTPOfANodeThatStartsAlone(t *testing.T) {
 
 func httpGet(b *bourse.Broker, path string) *httptest.ResponseRecorder {
 	page := httptest.NewRecorder()
-	admin.Handler(b, admin.Options{}).ServeHTTP(page, httptest.NewRequest("GET", "http://localhost"+path, nil))
+	admin.Handler(b, admin.Options{BehindLogin: true}).ServeHTTP(page, httptest.NewRequest("GET", "http://localhost"+path, nil))
 	return page
 }
 

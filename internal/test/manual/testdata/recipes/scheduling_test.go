@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"log/slog"
+	"net/http/httptest"
 	"regexp"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin"
 )
 
 func TestDelays(t *testing.T) {
@@ -50,14 +52,24 @@ func TestRunsDoNotPileUp(t *testing.T) {
 
 func TestSchedulesOfUsers(t *testing.T) {
 	withService(t, func(ctx context.Context, t *testing.T, s *service) {
-		require.NoError(t, setDigest(ctx, s.b, ann, "0 9 * * *"))
-		require.NoError(t, setDigest(ctx, s.b, ann, "0 1 * * *"))
+		require.NoError(t, setDigest(ctx, s.b, 17, ann, "0 9 * * *"))
+		require.NoError(t, setDigest(ctx, s.b, 17, ann, "0 1 * * *"))
 		require.NoError(t, declareSecondRelease(ctx, s.b))
 		require.NotContains(t, s.logAfter(0), "user.", "Prune spares the schedules outside its prefix")
 		s.background(func() error { return workWithDigest(ctx, s.b) })
 		require.Equal(t, "1h0m0s digest to=ann for=2000-01-01 01:00:00 +0000 UTC", s.logAfter(90*time.Minute))
-		require.NoError(t, stopDigest(ctx, s.b, ann))
+		require.NoError(t, stopDigest(ctx, s.b, 17))
 		require.NotContains(t, s.logAfter(2*day), "to=ann")
+	})
+}
+
+func TestMetricsNameNoUser(t *testing.T) {
+	withService(t, func(ctx context.Context, t *testing.T, s *service) {
+		require.NoError(t, setDigest(ctx, s.b, 17, User{Email: "ann@example.com"}, "0 9 * * *"))
+		scrape := httptest.NewRecorder()
+		admin.Metrics(s.b).ServeHTTP(scrape, httptest.NewRequest("GET", "/metrics", nil))
+		require.NotContains(t, scrape.Body.String(), "example.com")
+		require.Contains(t, scrape.Body.String(), `schedule="user.17"`)
 	})
 }
 
