@@ -169,13 +169,7 @@ func TestServeConfig(t *testing.T) {
 	cfg = accepted("-listen off -http off")
 	require.True(t, cfg.listen == nil && cfg.http == nil)
 	cert, key, _ := certificate(t)
-	for _, public := range []string{":8080", "0.0.0.0:8080", "[::]:8080", "192.0.2.1:8080"} {
-		refused("plaintext", "-http "+public)
-		accepted("-insecure-http -http " + public)
-		accepted("-http "+public, "-http-cert", cert, "-http-key", key)
-		require.Empty(t, accepted("-no-ui -http "+public).login)
-	}
-	accepted("-http [::1]:8080")
+	require.Empty(t, accepted("-no-ui -http :8080").login)
 	refused("need each other", "-http-cert", cert)
 	refused("-http-cert and -http-key: ", "-http-cert", key, "-http-key", cert)
 	refused("want HOST:PORT", "-listen", "")

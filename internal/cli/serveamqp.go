@@ -102,11 +102,6 @@ func (a *amqpConfig) read(c *call, reloads *reloader) error {
 	if err := a.readLogins(c, reloads); err != nil {
 		return err
 	}
-	// RabbitMQ serves plaintext on all interfaces by default, so whoever brings its definitions gets only a warning.
-	if a.exposed() && !a.insecure && !c.given("definitions") {
-		return fmt.Errorf("-amqp %s is not a loopback address, so passwords would cross the network in plaintext: "+
-			"pass -amqp-cert and -amqp-key without -amqps, or -insecure-amqp", a.given)
-	}
 	return a.readTLS(c, reloads)
 }
 
@@ -155,9 +150,6 @@ func (a *amqpConfig) readAddresses(c *call) (err error) {
 
 // listens reports whether there is a port for AMQP.
 func (a *amqpConfig) listens() bool { return a.address != nil || a.tlsAddress != nil }
-
-// exposed reports whether passwords can cross the network in plaintext.
-func (a *amqpConfig) exposed() bool { return a.address != nil && !a.address.IP.IsLoopback() }
 
 func (a *amqpConfig) readLogins(c *call, reloads *reloader) error {
 	if c.given("definitions") { // definitionsConfig reads them
@@ -233,11 +225,7 @@ func (a *amqpConfig) options(broker bourse.Options, vhosts int) amqp.Options {
 	opts := a.opts
 	opts.Logger = a.log
 	opts.MaxBodyBytes = broker.MaxBodyBytes
-	opts.AllowPlaintext = a.insecure || a.exposed()
-	if a.exposed() && !a.insecure {
-		a.log.Warn("AMQP passwords and messages cross the network in plaintext", "address", a.given,
-			"cure", "-amqp-cert and -amqp-key without -amqps; -insecure-amqp silences this warning")
-	}
+	opts.AllowPlaintext = a.insecure
 	files, limited := openfiles.Limit()
 	if limited && len(a.facts()) > 0 && connectionsWithin(files, vhosts) < opts.MaxConnections {
 		opts.MaxConnections = connectionsWithin(files, vhosts)

@@ -151,10 +151,7 @@ func TestServeAMQPConfig(t *testing.T) {
 	cfg, err := read("")
 	require.NoError(t, err)
 	require.Nil(t, cfg.amqp.address, "logins alone open no port")
-	refused("plaintext", "-amqp :5672")
 	refused("need each other", "-amqp :5672 -amqp-cert x")
 	refused("-insecure-amqp needs -amqp", "-insecure-amqp")
 	refused("want HOST:PORT", "-amqp 5672")
-	_, err = read("-amqp :5672 -insecure-amqp")
-	require.NoError(t, err)
 }

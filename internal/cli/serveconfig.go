@@ -68,7 +68,7 @@ type serveConfig struct {
 
 	listen, http, probes *net.TCPAddr // nil: none
 	login                *uiLogin     // nil: none beside the users of -definitions
-	hasUI                bool
+	hasUI, insecureHTTP  bool
 	tls                  *tls.Config // of http; nil: plaintext
 
 	amqp        *amqpConfig
@@ -92,7 +92,7 @@ func (c *call) serveConfig() (cfg serveConfig, err error) {
 	cert := option[string](c, "http-cert")
 	key := option[string](c, "http-key")
 	noUI := option[bool](c, "no-ui")
-	insecure := option[bool](c, "insecure-http")
+	cfg.insecureHTTP = option[bool](c, "insecure-http")
 	memory := option[string](c, "memory-limit")
 	level := option[string](c, "log-level")
 	cfg.server.Lease = option[time.Duration](c, "lease")
@@ -158,9 +158,8 @@ func (c *call) serveConfig() (cfg serveConfig, err error) {
 	if err == nil && cfg.http != nil && (c.given("http-cert") || c.given("http-key")) {
 		cfg.tls, err = loadTLSConfig(cfg.reloads, "http", cert, key)
 	}
-	if err == nil && cfg.hasUI && cfg.tls == nil && !cfg.http.IP.IsLoopback() && !insecure {
-		err = fmt.Errorf("-http %s is not a loopback address, so the login would cross the network in plaintext: "+
-			"pass -http-cert and -http-key, or -insecure-http behind a TLS proxy, or -no-ui", web)
+	if err == nil {
+		err = cfg.refusePlaintext()
 	}
 	return cfg, err
 }

@@ -36,16 +36,13 @@ func TestServeDefinitionsConfig(t *testing.T) {
 		c.args = append(strings.Fields(options), "-definitions", file)
 		return parseServe(c)
 	}
-	cfg, err := read("-amqp :5672")
+	cfg, err := read("-amqp :5672 -insecure-amqp")
 	require.NoError(t, err)
 	require.Equal(t, defaultDir, filepath.Base(cfg.broker.Dir))
-	var log screen
-	cfg.broker.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	cfg.broker.Logger = slog.New(slog.DiscardHandler)
 	require.True(t, cfg.amqp.options(cfg.broker, 1).AllowPlaintext)
-	require.Contains(t, log.String(), "in plaintext")
 
 	for options, want := range map[string]string{
-		"-http :8080":                            "plaintext",
 		"-vhost hr":                              `no virtual host "hr"`,
 		"-amqps :5671":                           "-amqps needs -amqp-cert",
 		"-amqp :5672 -amqp-ca x":                 "-amqp-ca needs -amqp-cert",

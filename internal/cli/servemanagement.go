@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"net"
 
 	"github.com/boursemq/bourse/amqp"
@@ -53,16 +52,8 @@ func (m *managementConfig) read(c *call, reloads *reloader, logins *amqpLogins) 
 		err = errors.New("-management needs the users of -definitions FILE, or -amqp with its logins")
 	case hasCertificate:
 		m.tls, err = loadTLSConfig(reloads, "management", m.cert, m.key)
-	case m.exposed() && !c.given("definitions"): // as for -amqp
-		err = fmt.Errorf("-management %s is not a loopback address, so passwords would cross the network in plaintext: "+
-			"pass -management-cert and -management-key, or -insecure-management", m.given)
 	}
 	return err
-}
-
-// exposed reports whether passwords can cross the network in plaintext, without the operator's consent.
-func (m *managementConfig) exposed() bool {
-	return m.tls == nil && !m.insecure && !m.address.IP.IsLoopback()
 }
 
 func (m *managementConfig) listen(ls *listeners) (err error) {
@@ -74,10 +65,6 @@ func (m *managementConfig) listen(ls *listeners) (err error) {
 func (m *managementConfig) serve(a *amqpConfig, d *deployment.Deployment, ls *listeners) (err error) {
 	if m.listener == nil {
 		return nil
-	}
-	if m.exposed() {
-		ls.log.Warn("passwords for the management API cross the network in plaintext", "address", m.given,
-			"cure", "-management-cert and -management-key; -insecure-management silences this warning")
 	}
 	server, opts := a.server, management.Options{Logger: ls.log, Login: a.logins.managementLogin}
 	if d != nil {

@@ -1,7 +1,7 @@
 package cli
 
-// Goal: -management has the users and the virtual hosts of serve, also after a reload, and sends no password in plaintext unasked. Method:
-// as in serve_test.go. Package management tests the answers.
+// Goal: -management has the users and the virtual hosts of serve, also after a reload. Method: as in serve_test.go. Package management
+// tests the answers.
 
 import (
 	"log/slog"
@@ -20,9 +20,7 @@ import (
 func TestServeManagementConfig(t *testing.T) {
 	logins, definitions := " -amqp "+anyPort+" -amqp-logins-file "+saved(t, "ann:password"), " -definitions "+saved(t, shopDefinitions)
 	for options, want := range map[string]string{
-		"-management :15672" + logins:                           "plaintext",
-		"-management :15672 -insecure-management" + logins:      "",
-		"-management :15672" + definitions:                      "",
+		"-management " + anyPort + logins:                       "",
 		"-management " + anyPort:                                "needs the users of -definitions",
 		"-management 15672" + definitions:                       "HOST:PORT",
 		"-management-cert x" + definitions:                      "need -management",

@@ -55,9 +55,10 @@ service:
   type: ClusterIP
   annotations: {}
 ui:
-  # The web UI and the HTTP API listen only on the pod's loopback, for `kubectl port-forward`. This adds them to the Service, with a login
-  # but without TLS, for an Ingress that terminates TLS.
+  # The web UI and the HTTP API listen only on the pod's loopback, for `kubectl port-forward`. This adds them to the Service, for an
+  # Ingress that terminates TLS.
   expose: false
+  insecure: false # expose needs it, since the login and the messages then cross the pod network without TLS
 
 metrics:
   annotations: true # prometheus.io/scrape on the pods
@@ -82,7 +83,7 @@ amqp:
   enabled: false
   loginsSecret: "" # a Secret with the key `logins`, one USER:PASSWORD per line; also beside definitionsSecret
   tlsSecret: "" # a Secret of the type kubernetes.io/tls; the port is then 5671
-  plaintext: false # allows port 5672, without TLS
+  insecure: false # allows port 5672, without TLS
   management: false # adds RabbitMQ's management API, read-only, on port 15672, or with tlsSecret on 15671
 # A Secret with the key `definitions.json`, which holds RabbitMQ's export. Backups then need an administrator named `cli` in it.
 definitionsSecret: ""

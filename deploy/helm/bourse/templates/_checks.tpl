@@ -14,12 +14,15 @@
 {{- if and (gt $replicas 0) (gt $voters $replicas) }}
 {{- fail (printf "voters is %d, but replicas is only %d; change both" $voters $replicas) }}
 {{- end }}
+{{- if and .Values.ui.expose (not .Values.ui.insecure) }}
+{{- fail "ui.expose needs ui.insecure=true, since the login then crosses the pod network in plaintext" }}
+{{- end }}
 {{- with .Values.amqp }}
 {{- if and .management (not .enabled) }}
 {{- fail "amqp.management needs amqp.enabled" }}
 {{- end }}
-{{- if and .enabled (not .tlsSecret) (not .plaintext) }}
-{{- fail "amqp.enabled needs amqp.tlsSecret, or amqp.plaintext=true to let passwords cross the network in plaintext" }}
+{{- if and .enabled (not .tlsSecret) (not .insecure) }}
+{{- fail "amqp.enabled needs amqp.tlsSecret, or amqp.insecure=true to let passwords cross the network in plaintext" }}
 {{- end }}
 {{- if and .enabled (not $.Values.app.image) (not .loginsSecret) (not $.Values.definitionsSecret) }}
 {{- fail "amqp.enabled needs amqp.loginsSecret or definitionsSecret for its users" }}

@@ -49,7 +49,9 @@ env:
   - {name: BOURSE_PROBES, value: ":{{ .Values.ports.probes }}"}
   {{- if .Values.ui.expose }}
   - {name: BOURSE_HTTP, value: ":{{ .Values.ports.ui }}"}
+  {{- if .Values.ui.insecure }}
   - {name: BOURSE_INSECURE_HTTP, value: "true"}
+  {{- end }}
   {{- else }}
   - {name: BOURSE_HTTP, value: "127.0.0.1:{{ .Values.ports.ui }}"}
   {{- end }}
@@ -70,7 +72,7 @@ env:
   {{- if .Values.amqp.tlsSecret }}
   - {name: BOURSE_MANAGEMENT_CERT, value: /secrets/amqp-tls/tls.crt}
   - {name: BOURSE_MANAGEMENT_KEY, value: /secrets/amqp-tls/tls.key}
-  {{- else }}
+  {{- else if .Values.amqp.insecure }}
   - {name: BOURSE_INSECURE_MANAGEMENT, value: "true"}
   {{- end }}
   {{- end }}
@@ -79,7 +81,7 @@ env:
   {{- if .Values.amqp.tlsSecret }}
   - {name: BOURSE_AMQP_CERT, value: /secrets/amqp-tls/tls.crt}
   - {name: BOURSE_AMQP_KEY, value: /secrets/amqp-tls/tls.key}
-  {{- else }}
+  {{- else if .Values.amqp.insecure }}
   - {name: BOURSE_INSECURE_AMQP, value: "true"}
   {{- end }}
   {{- if .Values.amqp.loginsSecret }}

@@ -270,7 +270,8 @@ func amqpAndRotation(s *site) {
 	first := []byte(rand.Text() + rand.Text())
 	k.createSecret("own", map[string][]byte{"secret": first, "login": []byte("ops:password")})
 	k.createSecret("logins", map[string][]byte{"logins": []byte("app:password\n")})
-	k.install("secret.existing=own", "ui.expose=true", "amqp.enabled=true", "amqp.plaintext=true", "amqp.loginsSecret=logins")
+	k.install("secret.existing=own", "ui.expose=true", "ui.insecure=true", "amqp.enabled=true", "amqp.insecure=true",
+		"amqp.loginsSecret=logins")
 	publish := func(url string, config *tls.Config, queue string) {
 		conn, err := amqp091.DialTLS(url, config)
 		must(err)

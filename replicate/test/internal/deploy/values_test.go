@@ -31,7 +31,8 @@ func TestRefusedValues(t *testing.T) {
 		"voters=1":                            "at least 3",
 		"voters=4":                            "voters",
 		"voters=5":                            "change both",
-		"amqp.enabled=true":                   "amqp.plaintext",
+		"amqp.enabled=true":                   "amqp.insecure",
+		"ui.expose=true":                      "ui.insecure",
 		"amqp.enabled=true,amqp.tlsSecret=a":  "for its users",
 		"amqp.management=true":                "needs amqp.enabled",
 		"app.command={a}":                     "need app.image",
@@ -43,6 +44,7 @@ func TestRefusedValues(t *testing.T) {
 		"restore.id=a,restore.action=recover,restore.pod=3":         "size of the new cluster",
 		"restore.id=a,restore.action=recover,restore.survivors={0}": "without restore.pod",
 
+		"amqp.enabled=true,amqp.plaintext=true":         "amqp.insecure",
 		"restore.id=a,restore.undo=a":                   "clear restore.id",
 		"serviceAccount.create=false":                   "needs serviceAccount.name",
 		"sidecars[0].name=node,sidecars[0].image=a":     "already has a container",
