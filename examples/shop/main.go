@@ -26,10 +26,9 @@ type Order struct {
 }
 
 var (
-	charge = bourse.Kind[Order]{Name: "charge", Queue: "orders"}
-	paid   = bourse.Kind[Order]{Name: "paid", Defaults: bourse.Message{Exchange: "events"}}
-	review = bourse.Kind[Order]{Name: "review", Queue: "mail", Defaults: bourse.Message{Delay: 72 * time.Hour}}
-
+	charge  = bourse.Kind[Order]{Name: "charge", Queue: "orders"}
+	paid    = bourse.Kind[Order]{Name: "paid", Defaults: bourse.Message{Exchange: "events"}}
+	review  = bourse.Kind[Order]{Name: "review", Queue: "mail", Defaults: bourse.Message{Delay: 72 * time.Hour}}
 	jobs    = bourse.Mux(charge.Handle(pay), paid.Handle(notify), review.Handle(notify), bourse.KindHandler{Handler: report})
 	weights = map[string]int{"orders": 4, "mail": 2, "stock": 2, "reports": 1}
 )
@@ -76,7 +75,8 @@ func api(b *bourse.Broker) http.Handler {
 		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 64<<10)).Decode(&o); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 		} else if id, err := charge.With(bourse.Message{ID: rand.Text(), Priority: o.Priority}).Enqueue(r.Context(), b, o); err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			slog.Error("an order failed", "err", err)
+			http.Error(w, "try again later", http.StatusServiceUnavailable)
 		} else {
 			w.Header().Set("Location", "/orders/"+id)
 			w.WriteHeader(http.StatusAccepted)
@@ -86,7 +86,8 @@ func api(b *bourse.Broker) http.Handler {
 		if status, err := b.Status(r.Context(), "orders", r.PathValue("id")); errors.Is(err, bourse.ErrNotFound) {
 			http.NotFound(w, r)
 		} else if err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			slog.Error("an order failed", "err", err)
+			http.Error(w, "try again later", http.StatusServiceUnavailable)
 		} else {
 			_ = json.NewEncoder(w).Encode(status)
 		}

@@ -27,7 +27,7 @@ export function amqpView(params, signal) {
     if (search) return empty("No connection matches", h("a", { href: href("amqp") }, "Show all connections"));
     if (session.overview.amqp_connections !== undefined) return empty("No AMQP client is connected");
     return empty("There is no AMQP listener", "Start one with bourse serve -amqp, or pass your program's server to the handler:",
-      "admin.Handler(b, admin.Options{AMQP: server})");
+      "admin.Handler(b, admin.Options{Password: password, AMQP: server})");
   }
 
   return {
