@@ -97,7 +97,7 @@ func TestAResentPublishIsStoredOnce(t *testing.T) {
 				s.start(bourse.Queue{Name: "q"}, bourse.Queue{Name: "full", MaxMessages: 2, Overflow: bourse.Block},
 					bourse.Queue{Name: "shards", Shards: 4}, bourse.Exchange{Name: "all", Kind: bourse.Fanout},
 					bourse.Binding{Exchange: "all", Queue: "q"}, bourse.Binding{Exchange: "all", Queue: "full"},
-					bourse.Binding{Exchange: "all", Queue: "shards"}, bourse.Queue{Name: "atomic"})
+					bourse.Binding{Exchange: "all", Queue: "shards"}, bourse.Queue{Name: "atomic", Shards: 4})
 				c := s.client("c")
 				s.dropReplies.Store(true)
 				var confirms []*bourse.Confirm
@@ -105,12 +105,14 @@ func TestAResentPublishIsStoredOnce(t *testing.T) {
 					confirms = append(confirms, c.PublishAsync(ctx, bourse.Message{Exchange: "all", Body: []byte(strconv.Itoa(i))}))
 				}
 				committed := make(chan error)
-				go func() {
-					committed <- c.PublishAtomic(ctx, []bourse.Message{message("atomic", 0), message("atomic", 1)})
-				}()
+				var together []bourse.Message
+				for i := range 12 { // their shards depend on their generated IDs
+					together = append(together, message("atomic", i))
+				}
+				go func() { committed <- c.PublishAtomic(ctx, together) }()
 				synctest.Wait()
 				require.Equal(s, numbers(5), bodies(s, s.b, "q"))
-				require.Equal(s, numbers(2), bodies(s, s.b, "atomic"))
+				require.ElementsMatch(s, numbers(12), bodies(s, s.b, "atomic"))
 
 				end(s)
 				s.start()
@@ -128,7 +130,7 @@ func TestAResentPublishIsStoredOnce(t *testing.T) {
 				require.Empty(s, bodies(s, c, "full"))
 				require.Equal(s, numbers(5), bodies(s, c, "q"))
 				require.ElementsMatch(s, numbers(5), bodies(s, c, "shards"))
-				require.Equal(s, numbers(2), bodies(s, c, "atomic"))
+				require.ElementsMatch(s, numbers(12), bodies(s, c, "atomic"))
 			})
 		})
 	}

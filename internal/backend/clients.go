@@ -33,7 +33,8 @@ type Relayer interface {
 	// Relay then does nothing and returns nil.
 	Relay(ctx context.Context, m model.Message, id model.MessageID, mayBlock bool, done Outcome) Abandoner
 
-	// RelayAtomic is PublishAtomic. The messages have consecutive ids and stamps, beginning with first.
+	// RelayAtomic is PublishAtomic. The messages have consecutive stamps, beginning with that of first. For their IDs see
+	// WithGeneratedIDs.
 	RelayAtomic(ctx context.Context, ms []model.Message, first model.MessageID) error
 
 	// ReleaseSchedules ends Options.ScheduleWait for the schedules that a client declared before this backend started.

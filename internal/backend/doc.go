@@ -18,6 +18,7 @@
 // Files:
 //   - backend.go: Backend and Follower
 //   - propose.go, confirm.go: publishes and declarations; the outcome of an asynchronous publish
+//   - messageids.go: generating the IDs of messages
 //   - consume.go: consumers, deliveries, acks and events
 //   - abandoned.go: forgetting the withdrawn deliveries that a consumer is done with
 //   - largebodies.go: reading a large delivery for a server, within the budget of package outbound

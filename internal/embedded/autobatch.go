@@ -66,7 +66,7 @@ type batchSlot struct {
 	message   model.Message
 	body      *model.Compressed // compressed by the caller, and released by flush; nil if message.Body is stored
 	ctx       context.Context   // the caller's; a batch never calls it
-	idNumber  uint64            // this and the following fields are as in publication
+	id        model.MessageID   // this and the following fields are as in publication
 	targets   []model.QueueID
 	few       [2]model.QueueID
 	abandoned bool
@@ -77,14 +77,13 @@ type batchSlot struct {
 // A slot counts against the in-flight limit until the batch ends or the slot is detached. That includes a slot whose caller has given up.
 // Otherwise batches would pile up without bound while the disk hangs.
 type autoBatch struct {
-	broker   *Broker
-	stripe   *stripe
-	idNumber uint64          // the generated message IDs of its slots start after this number
-	began    model.Instant   // when the first slot was taken; reading the clock for each would cost 8% of the throughput
-	n        int             // slots that are taken
-	watched  <-chan struct{} // Done of a context that one caller watches for all who share it; may be nil
-	ended    chan struct{}   // closed by end
-	woken    sync.Cond       // broadcast by end, and when the watched context ends
+	broker  *Broker
+	stripe  *stripe
+	began   model.Instant   // when the first slot was taken; reading the clock for each would cost 8% of the throughput
+	n       int             // slots that are taken
+	watched <-chan struct{} // Done of a context that one caller watches for all who share it; may be nil
+	ended   chan struct{}   // closed by end
+	woken   sync.Cond       // broadcast by end, and when the watched context ends
 
 	// The log's writer owns these during flush, and the commit goroutine afterwards.
 	at       model.Instant // when it was flushed, which is the time of its commands
@@ -133,11 +132,11 @@ func (ab *autoBatcher) localStripe() *stripe {
 
 // slotRef is what a caller knows about its slot.
 type slotRef struct {
-	batch    *autoBatch // nil if the caller has no slot
-	slot     int
-	idNumber uint64          // as in publication
-	done     <-chan struct{} // of its context
-	wait     waitMode
+	batch *autoBatch // nil if the caller has no slot
+	slot  int
+	id    model.MessageID // as in publication
+	done  <-chan struct{} // of its context
+	wait  waitMode
 }
 
 // waitMode says how a caller waits for its batch.
@@ -158,16 +157,16 @@ func (b *Broker) joinBatch(ctx context.Context, m *model.Message) (t slotRef) {
 	if b.checkMessage(m) != nil || identity.IsStep(m) || ctx.Err() != nil {
 		return t
 	}
+	if m.ID == "" {
+		t.id = backend.NewMessageID()
+	}
 	var targets []model.QueueID
 	if known := b.routeCache.slot(m.RoutingKey).Load(); m.Exchange == "" && known.is(b.Routes.Load(), m.RoutingKey) {
 		if known.durable {
 			targets = []model.QueueID{known.queue} // on the stack, unlike the result of route
 		}
 	} else {
-		if m.ID == "" { // the shard may depend on the generated ID
-			t.idNumber = b.lastID.Add(1)
-		}
-		targets = b.durableTargets(m, b.messageID(t.idNumber))
+		targets = b.durableTargets(m, t.id)
 	}
 	if len(targets) == 0 || b.checkUnique(m, targets) != nil {
 		b.batcher.adapt(b) // newAutoBatch also adapts, but may not be called for a long time
@@ -187,14 +186,11 @@ func (b *Broker) joinBatch(ctx context.Context, m *model.Message) (t slotRef) {
 	batch := st.open
 	t.batch = batch
 	t.slot = batch.n
-	if m.ID == "" && t.idNumber == 0 {
-		t.idNumber = batch.idNumber + 1 + uint64(t.slot)
-	}
 	s := &batch.slots[t.slot]
 	s.message = *m
 	s.body = body
 	s.ctx = ctx
-	s.idNumber = t.idNumber
+	s.id = t.id
 	s.targets = append(s.few[:0], targets...)
 	batch.n++
 	if batch.n == batchSlots {
@@ -238,10 +234,7 @@ func (b *Broker) newAutoBatch(st *stripe) *autoBatch {
 	if !ok {
 		slots = new([batchSlots]batchSlot)
 	}
-	batch := &autoBatch{
-		broker: b, stripe: st, idNumber: b.lastID.Add(batchSlots) - batchSlots, began: b.Now(), slots: slots,
-		ended: make(chan struct{}),
-	}
+	batch := &autoBatch{broker: b, stripe: st, began: b.Now(), slots: slots, ended: make(chan struct{})}
 	batch.woken.L = (*unlockOnly)(st)
 	return batch
 }
@@ -342,7 +335,7 @@ func (batch *autoBatch) AppendTo(dst []byte) []byte {
 	batch.toEncode &= batch.toEncode - 1
 	dst = model.AppendHeader(dst, model.CmdEnqueue, batch.at)
 	dst = model.AppendTargets(dst, s.targets)
-	return model.AppendCompressed(dst, &s.message, s.body, batch.broker.messageID(s.idNumber), nil)
+	return model.AppendCompressed(dst, &s.message, s.body, s.id, nil)
 }
 
 func (batch *autoBatch) Durable() bool { return true }
@@ -375,7 +368,7 @@ func (batch *autoBatch) detachLocked(i int) *syncPublish {
 	s, w := &batch.slots[i], batch.broker.newSyncPublish(&batch.slots[i].message)
 	p := &w.pub
 	p.ctx = s.ctx
-	p.idNumber = s.idNumber
+	p.id = s.id
 	p.at = batch.at
 	p.began = batch.began
 	p.targets = append(p.few[:0], s.targets...)

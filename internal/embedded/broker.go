@@ -13,7 +13,6 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
-	"github.com/boursemq/bourse/internal/embedded/brokerenv"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/embedded/replicaset"
@@ -48,7 +47,6 @@ type Broker struct {
 	deadLetters deadLetterLog
 	memoryAlarm *memoryAlarm
 	histories   *historyKeeper
-	instance    uint64 // random; the Instance of the message IDs that this broker generates
 	unregister  func() // stops following the clock
 
 	hasAMQP       atomic.Bool   // engine.FeatureAMQP is known to have started, so that a publish need not ask
@@ -58,9 +56,7 @@ type Broker struct {
 	syncPublishes sync.Pool // of *syncPublish; not global, because a channel made in a synctest bubble must stay in it
 	_             [64]byte
 	batcher       autoBatcher
-	_             [64]byte      // these counters change with every message, so each has its own cache line
-	lastID        atomic.Uint64 // number of generated message ids; written by publishers
-	_             [64]byte
+	_             [64]byte      // this counter changes with every message, so it has its own cache line
 	published     atomic.Uint64 // number of confirmed publishes; written by the log
 	_             [64]byte
 	unroutable    atomic.Uint64
@@ -82,7 +78,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
 	if kind != engine.OneShard && kind != engine.ShardPerQueue {
 		return nil, engine.Invalid("Options.Engine", "its placement is %d, which is neither OneShard nor ShardPerQueue", kind)
 	}
-	b := &Broker{opts: opts, engine: e, instance: brokerenv.RandomID(), stopped: make(chan struct{})}
+	b := &Broker{opts: opts, engine: e, stopped: make(chan struct{})}
 	b.getter = newGetter(b, model.ClientLease{})
 	b.Clock = opts.Clock
 	b.Guard = guard.Guard{Log: opts.Log}

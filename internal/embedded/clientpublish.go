@@ -22,7 +22,6 @@ func (b *Broker) CanRelay(ctx context.Context) (maxBodyBytes int, err error) {
 // relayedPublish is the publisher of Relay.
 type relayedPublish struct {
 	pub      publication
-	id       model.MessageID
 	stamp    model.Stamp
 	done     backend.Outcome
 	mayBlock bool
@@ -33,12 +32,12 @@ func (r *relayedPublish) published(p *publication, err error) { r.done.Published
 func (r *relayedPublish) Abandon(why error) { r.pub.abandon(why) }
 
 func (b *Broker) Relay(ctx context.Context, m model.Message, id model.MessageID, mayBlock bool, done backend.Outcome) backend.Abandoner {
-	r := &relayedPublish{id: model.MessageID{Instance: id.Instance, Number: id.Number}, stamp: *id.Stamp, done: done}
+	r := &relayedPublish{stamp: *id.Stamp, done: done}
 	r.mayBlock = mayBlock
 	p := &r.pub
 	p.broker = b
 	p.owner = r
-	r.id.Stamp = &r.stamp
+	p.id = model.MessageID{Instance: id.Instance, Number: id.Number, Stamp: &r.stamp}
 	p.message = m
 	if err := p.start(ctx, nil); errors.Is(err, backend.ErrWouldBlock) {
 		return nil
@@ -51,7 +50,8 @@ func (b *Broker) Relay(ctx context.Context, m model.Message, id model.MessageID,
 }
 
 func (b *Broker) RelayAtomic(ctx context.Context, ms []model.Message, first model.MessageID) error {
-	return (&transaction{broker: b, messages: ms, first: first}).run(ctx)
+	ms, ids := backend.SplitGeneratedIDs(ms, first)
+	return (&transaction{broker: b, messages: ms, ids: ids}).run(ctx)
 }
 
 func (b *Broker) ReleaseSchedules(names []string) {

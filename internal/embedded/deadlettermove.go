@@ -21,18 +21,17 @@ import (
 // move is one attempt to bring a dead letter to its target queues. forwarder.forward creates it and calls send. It is also the
 // engine.Proposal for the targets that share a log with the source queue.
 type move struct {
-	forwarder   *forwarder
-	source      *replica.Replica
-	task        forwardTask
-	from        model.QueueDef // the queue where the message died
-	message     model.Message
-	body        *model.Compressed // the body as stored in the log; nil: not compressed
-	deaths      []model.Death
-	dying       replica.Dying
-	generatedID model.MessageID
-	targets     []model.QueueID // as routed; empty if the message is dropped
-	proposed    []model.QueueID // the targets that the proposal names
-	parkReason  string          // see machine.RouteDead
+	forwarder  *forwarder
+	source     *replica.Replica
+	task       forwardTask
+	from       model.QueueDef // the queue where the message died
+	message    model.Message
+	body       *model.Compressed // the body as stored in the log; nil: not compressed
+	deaths     []model.Death
+	dying      replica.Dying
+	targets    []model.QueueID // as routed; empty if the message is dropped
+	proposed   []model.QueueID // the targets that the proposal names
+	parkReason string          // see machine.RouteDead
 }
 
 func (m *move) AppendTo(dst []byte) []byte {
@@ -41,7 +40,7 @@ func (m *move) AppendTo(dst []byte) []byte {
 }
 
 func (m *move) appendMessage(dst []byte) []byte {
-	return model.AppendResumed(dst, &m.message, m.body, m.generatedID, m.deaths, m.dying.Carried)
+	return model.AppendResumed(dst, &m.message, m.body, model.MessageID{}, m.deaths, m.dying.Carried)
 }
 
 func (m *move) Durable() bool { return true }

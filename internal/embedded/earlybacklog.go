@@ -150,7 +150,7 @@ func (l *earlyBacklog) finish(e *earlyPublish, err error) {
 	queue := cmp.Or(e.failedAt, e.pub.targets[0])
 	if err != nil {
 		m := &e.pub.message
-		l.broker.deadLetters.failedAfterConfirm(cmp.Or(l.broker.QueueName(queue), m.RoutingKey), cmp.Or(m.ID, e.id.String()), err)
+		l.broker.deadLetters.failedAfterConfirm(cmp.Or(l.broker.QueueName(queue), m.RoutingKey), cmp.Or(m.ID, e.pub.id.String()), err)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -27,7 +27,6 @@ const (
 // earlyPublish is the publisher of the copy.
 type earlyPublish struct {
 	pub    publication
-	id     model.MessageID
 	shares []share // one for each target, in their order; guarded by earlyBacklog.mu
 
 	failedAt model.QueueID // the queue of a branch that has failed, or 0; written under tally.mu
@@ -40,11 +39,12 @@ type earlyPublish struct {
 // submitEarly proposes a copy of p, which is routed, and confirms p unless the copy has failed by then.
 func (p *publication) submitEarly() {
 	b := p.broker
-	e := &earlyPublish{id: p.id(), caller: p}
+	e := &earlyPublish{caller: p}
 	c := &e.pub
 	c.broker = b
 	c.owner = e
 	c.early = true
+	c.id = p.id
 	c.message = p.message
 	c.message.CloneContent() // the publisher may reuse it after the confirm, and it may have to be proposed again
 	// p itself is routed again if its queues turn out to be gone before the confirm.
@@ -158,7 +158,7 @@ func namesOneQueue(m *model.Message) bool { return m.Exchange == "" && len(m.Mor
 // resend proposes a confirmed message to the successor of its queue. The topology must be current.
 func (e *earlyPublish) resend() {
 	c := &e.pub
-	targets, _ := c.broker.route(&c.message, e.id, nil) // the default exchange has no errors
+	targets, _ := c.broker.route(&c.message, c.id, nil) // the default exchange has no errors
 	if len(targets) == 0 || slices.Equal(targets, c.targets) {
 		c.finish(engine.ErrQueueGone)
 		return

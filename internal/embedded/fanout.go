@@ -97,7 +97,7 @@ func (t *tally) refusedBy(a engine.Answer, targets []model.QueueID) {
 		case refusal.Why != machine.RefusedWaits:
 			t.refused = append(t.refused, p.broker.refusal(refusal))
 		case r != nil: // otherwise the queue is gone
-			waiters = append(waiters, r.Backpressure.NewWaiter(ctx, t, &p.message, p.id(), refusal))
+			waiters = append(waiters, r.Backpressure.NewWaiter(ctx, t, &p.message, p.id, refusal))
 		}
 	}
 	t.waiters = append(t.waiters, waiters...)
@@ -217,7 +217,7 @@ func (br *branch) AppendHead(dst []byte) (head, body []byte) {
 	p := br.tally.p
 	dst = model.AppendHeader(dst, model.CmdEnqueue, p.at)
 	dst = model.AppendTargets(dst, br.targets)
-	return model.AppendHead(dst, &p.message, br.body, p.id())
+	return model.AppendHead(dst, &p.message, br.body, p.id)
 }
 
 func (br *branch) Durable() bool { return true }

@@ -34,16 +34,16 @@ type publisher interface {
 //  3. The log encodes it as a CmdEnqueue with AppendTo, and passes that command to replica.Replica.Apply.
 //  4. The log calls Done with the machine's answer, and finish reports the outcome to the publisher.
 type publication struct {
-	broker   *Broker
-	owner    publisher
-	message  model.Message
-	idNumber uint64        // the Number of its generated message ID
-	at       model.Instant // the command's time; read outside the log's lock, so it may precede that of an earlier command
-	began    model.Instant // start of the confirm latency: when it first waited or was routed; 0 until then
-	targets  []model.QueueID
-	few      [2]model.QueueID  // backs targets in the common case, to avoid an allocation
-	body     *model.Compressed // the compressed body while p is proposed; nil: message.Body is used
-	ctx      context.Context   // the caller's; nil: the caller is no longer waiting for p to be proposed
+	broker  *Broker
+	owner   publisher
+	message model.Message
+	id      model.MessageID // the ID that the message gets if it has none, and the stamp of a client; set by the owner
+	at      model.Instant   // the command's time; read outside the log's lock, so it may precede that of an earlier command
+	began   model.Instant   // start of the confirm latency: when it first waited or was routed; 0 until then
+	targets []model.QueueID
+	few     [2]model.QueueID  // backs targets in the common case, to avoid an allocation
+	body    *model.Compressed // the compressed body while p is proposed; nil: message.Body is used
+	ctx     context.Context   // the caller's; nil: the caller is no longer waiting for p to be proposed
 
 	tally        atomic.Pointer[tally] // nil if one command decides the outcome
 	addedTo      *[]model.QueueID      // Acceptance.AddedTo; a pointer, since few publishes have it
@@ -58,17 +58,6 @@ type publication struct {
 	usesReserve  bool                  // it is a handler's, and a low disk has refused it once
 	abandoned    atomic.Bool           // set under mu: body and headers belong to the caller again
 	mu           sync.Mutex            // guards body and headers when they are read again after submit
-}
-
-// id returns the id that the message gets if it has none.
-func (p *publication) id() model.MessageID {
-	switch owner := p.owner.(type) {
-	case *relayedPublish:
-		return owner.id
-	case *earlyPublish:
-		return owner.id
-	}
-	return p.broker.messageID(p.idNumber)
 }
 
 // succeed finishes p without an error. a says whether the message was a duplicate, and which queues have added it.
@@ -98,7 +87,7 @@ func (p *publication) AppendTo(dst []byte) []byte {
 func (p *publication) AppendHead(dst []byte) (head, body []byte) {
 	dst = model.AppendHeader(dst, model.CmdEnqueue, p.at)
 	dst = model.AppendTargets(dst, p.targets)
-	return model.AppendHead(dst, &p.message, p.body, p.id())
+	return model.AppendHead(dst, &p.message, p.body, p.id)
 }
 
 func (p *publication) Durable() bool { return true }
@@ -290,7 +279,7 @@ func (p *publication) findReplica(before *memoryRun) *replica.Replica {
 	var err error
 	behind := p.broker.Replicas.BehindFor(&p.message) // with a stale topology, a queue could miss the message
 	if !behind {
-		targets, err = p.broker.route(&p.message, p.id(), p.few[:0])
+		targets, err = p.broker.route(&p.message, p.id, p.few[:0])
 	}
 	refusal := p.broker.checkUnique(&p.message, targets)
 	if behind || (len(targets) == 0 || p.message.NamesQueues() || refusal != nil) && p.broker.Replicas.MayLag() {
@@ -351,7 +340,7 @@ func (p *publication) replicaOfTargets(before *memoryRun) *replica.Replica {
 
 // routeAgain routes p after this node's topology has caught up with the cluster's.
 func (p *publication) routeAgain() ([]model.QueueID, error) {
-	return p.broker.routeCurrent(p.routingContext(), &p.message, p.id(), p.few[:0])
+	return p.broker.routeCurrent(p.routingContext(), &p.message, p.id, p.few[:0])
 }
 
 func (p *publication) routingContext() context.Context {
@@ -385,9 +374,6 @@ func (p *publication) start(ctx context.Context, before *memoryRun) error {
 		return p.describe(err)
 	}
 	p.message.Headers = identity.AsCopy(&p.message)
-	if p.message.ID == "" {
-		p.idNumber = p.broker.lastID.Add(1)
-	}
 	p.began = 0
 	p.usesReserve = false
 	p.fromAMQP = isFromAMQP(ctx, &p.message)
@@ -425,7 +411,7 @@ func (p *publication) start(ctx context.Context, before *memoryRun) error {
 // waitsForOwner reports whether p goes to a local queue of a node for which this one holds too much.
 func (p *publication) waitsForOwner() bool {
 	replicas := p.broker.Replicas
-	targets, _ := p.broker.route(&p.message, p.id(), p.few[:0]) // findReplica reports the error
+	targets, _ := p.broker.route(&p.message, p.id, p.few[:0]) // findReplica reports the error
 	if p.message.Transient && replicas.ConfirmsEarly(&p.message, targets) {
 		return false
 	}
@@ -437,7 +423,7 @@ func (p *publication) waitsForOwner() bool {
 
 // acquire waits until the in-flight limit has room for p.
 func (p *publication) acquire(ctx context.Context) error {
-	targets, _ := p.broker.route(&p.message, p.id(), p.few[:0]) // findReplica reports the error
+	targets, _ := p.broker.route(&p.message, p.id, p.few[:0]) // findReplica reports the error
 	return p.broker.awaitGate(ctx, admit.Request{Bytes: p.cost(), Targets: targets, FailFast: p.Yields()})
 }
 
@@ -458,7 +444,7 @@ func (b *Broker) awaitGate(ctx context.Context, request admit.Request) error {
 // reserve applies backpressure: it waits if p goes to a full queue while too many publishes already wait at full queues.
 func (p *publication) reserve(ctx context.Context) error {
 	// A routing error is ignored here, since findReplica reports it.
-	targets, _ := p.broker.route(&p.message, p.id(), nil)
+	targets, _ := p.broker.route(&p.message, p.id, nil)
 	for _, id := range targets {
 		if r := p.broker.Replicas.Of(id); r != nil {
 			reserved, err := r.Backpressure.Reserve(ctx, id, p.message.GroupID, p.cost())
@@ -483,8 +469,4 @@ func (b *Broker) timeConfirm(number uint64, began model.Instant) {
 	if weight := b.Meters.Confirms.Weight(number, began); weight != 0 && began != 0 {
 		b.Meters.Confirms.Add(began, b.Now(), began, weight)
 	}
-}
-
-func (b *Broker) messageID(number uint64) model.MessageID {
-	return model.MessageID{Instance: b.instance, Number: number}
 }

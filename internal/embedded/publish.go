@@ -49,26 +49,26 @@ func (b *Broker) Publish(ctx context.Context, m model.Message) (generatedID mode
 	if t.batch == nil {
 		return b.publishAlone(ctx, &m)
 	}
-	generatedID = b.messageID(t.idNumber)
 	if t.wait == waitOnCond { // not in a helper, since each stack frame costs a cache miss when the caller wakes
 		t.batch.woken.Wait()
 		if t.batch.allStored() {
-			return generatedID, nil
+			return t.id, nil
 		}
 	}
-	return generatedID, t.await(ctx, &m)
+	return t.id, t.await(ctx, &m)
 }
 
 // publishAlone publishes m outside any batch, and waits for the outcome.
 func (b *Broker) publishAlone(ctx context.Context, m *model.Message) (generatedID model.MessageID, err error) {
 	w := b.newSyncPublish(m)
 	p := &w.pub
+	p.id = backend.NewMessageID()
 	if err := p.start(ctx, nil); err != nil {
 		p.message = model.Message{}
 		b.syncPublishes.Put(w)
 		return generatedID, err
 	}
-	generatedID = p.id()
+	generatedID = p.id
 	p.submit()
 	return generatedID, w.result(ctx, m)
 }
@@ -136,8 +136,12 @@ const blockConfirms = 18
 
 var confirmBlocks = sync.Pool{New: func() any { return new(confirmBlock) }}
 
-type confirmBlock struct{ rest []asyncPublish }
+type confirmBlock struct {
+	rest []asyncPublish
+	ids  backend.IDSource // borrowing one for each publish would cost more than its ID
+}
 
+// newAsyncPublish returns an asyncPublish that has only its generated ID.
 func newAsyncPublish() *asyncPublish {
 	b, _ := confirmBlocks.Get().(*confirmBlock) // the pool holds nothing else
 	if len(b.rest) == 0 {
@@ -145,6 +149,7 @@ func newAsyncPublish() *asyncPublish {
 	}
 	c := &b.rest[0]
 	b.rest = b.rest[1:]
+	c.pub.id = b.ids.Next()
 	confirmBlocks.Put(b)
 	return c
 }

@@ -37,7 +37,7 @@ func (b *Broker) Submit(ctx context.Context, ms []model.Message) []backend.Submi
 	all := make([]backend.Submitted, len(ms))
 	for i := range all {
 		p := &batch.items[i].pub
-		all[i].Made = p.id()
+		all[i].Made = p.id
 		if errs != nil && errs[i] != nil {
 			all[i].Err = errs[i]
 		} else {
@@ -51,11 +51,14 @@ func (b *Broker) publishBatch(ctx context.Context, ms []model.Message) (*publish
 	batch := &publishBatch{items: make([]batchItem, len(ms)), done: make(chan struct{})}
 	batch.left.Store(int64(len(ms)))
 	var run memoryRun
+	ids := backend.BorrowIDSource()
+	defer ids.Release()
 	for i := range ms {
 		p := &batch.items[i].pub
 		p.broker = b
 		p.owner = batch
 		p.message = ms[i]
+		p.id = ids.Next()
 		p.index = int32(i)
 		if err := p.start(ctx, &run); err != nil {
 			batch.published(p, err)

@@ -30,12 +30,12 @@ type atomicAck struct {
 type transaction struct {
 	broker   *Broker
 	ack      atomicAck
-	messages []model.Message // owned by the caller; never modified
-	first    model.MessageID // the generated ID and the stamp of the first message; the others count on from there
-	returned *returnedJob    // may be nil
-	awaited  []model.QueueID // see awaitEarly
-	bytes    int64           // what it counts against the in-flight limit
-	parked   bool            // it has left that limit, see parkFor
+	messages []model.Message   // owned by the caller; never modified
+	ids      []model.MessageID // the generated ID and the stamp of each message
+	returned *returnedJob      // may be nil
+	awaited  []model.QueueID   // see awaitEarly
+	bytes    int64             // what it counts against the in-flight limit
+	parked   bool              // it has left that limit, see parkFor
 
 	// Each call of try resets the fields below.
 	parts       [][]byte            // the encoded messages, without the unroutable ones
@@ -58,18 +58,6 @@ func (tx *transaction) run(ctx context.Context) error {
 	return err
 }
 
-// id returns the generated id and the stamp of message i.
-func (tx *transaction) id(i int) model.MessageID {
-	id := tx.first
-	id.Number += uint64(i)
-	if id.Stamp != nil {
-		stamp := *id.Stamp
-		stamp.Seq += uint64(i)
-		id.Stamp = &stamp
-	}
-	return id
-}
-
 func (tx *transaction) commit(ctx context.Context) error {
 	b := tx.broker
 	bytes, err := backend.CheckAtomic(tx.messages, b.opts.MaxBodyBytes, b.Clock)
@@ -83,6 +71,7 @@ func (tx *transaction) commit(ctx context.Context) error {
 		err = b.needFields(ctx, &tx.messages[i])
 	}
 	if err == nil {
+		tx.generateIDs()                             // acquire routes the messages, and their shards depend on their IDs
 		err = tx.acquire(b.Guard.Shield(ctx), bytes) // a panic in ctx would leave the waiter queued
 	}
 	if err != nil {
@@ -90,9 +79,6 @@ func (tx *transaction) commit(ctx context.Context) error {
 	}
 	tx.bytes = bytes
 	defer tx.release()
-	if count := uint64(len(tx.messages)); tx.first.Stamp == nil {
-		tx.first = b.messageID(b.lastID.Add(count) - count + 1)
-	}
 	for current := !b.Mode.AnyNode(); ; current = true {
 		again, err := tx.try(ctx)
 		switch {
@@ -115,6 +101,17 @@ func (tx *transaction) commit(ctx context.Context) error {
 	}
 }
 
+// generateIDs sets tx.ids, unless a client has generated them.
+func (tx *transaction) generateIDs() {
+	if tx.ids != nil {
+		return
+	}
+	tx.ids = make([]model.MessageID, len(tx.messages))
+	for i := range tx.ids {
+		tx.ids[i] = backend.NewMessageID()
+	}
+}
+
 func (tx *transaction) acquire(ctx context.Context, bytes int64) error {
 	b := tx.broker
 	if tx.ack.replica != nil {
@@ -125,7 +122,7 @@ func (tx *transaction) acquire(ctx context.Context, bytes int64) error {
 	}
 	var all []model.QueueID
 	for i := range tx.messages {
-		targets, _ := b.route(&tx.messages[i], tx.id(i), tx.few[:0]) // try reports the error
+		targets, _ := b.route(&tx.messages[i], tx.ids[i], tx.few[:0]) // try reports the error
 		all = append(all, targets...)
 	}
 	slices.Sort(all)
@@ -258,7 +255,7 @@ func (tx *transaction) refused(answer engine.Answer) error {
 func (tx *transaction) add(ctx context.Context, i int, m *model.Message) error {
 	published := *m
 	m.Headers = identity.AsCopy(m)
-	targets, err := tx.route(ctx, m, tx.id(i))
+	targets, err := tx.route(ctx, m, tx.ids[i])
 	if err != nil || len(targets) == 0 {
 		return err
 	}
@@ -283,7 +280,7 @@ func (tx *transaction) encode(i int, m *model.Message, targets []model.QueueID, 
 	tx.exemptRepublished(m, targets)
 	c := tx.replica.Log.Compress(m.Body)
 	defer payload.Release(c)
-	tx.parts = append(tx.parts, model.AppendResumed(model.AppendTargets(nil, targets), m, c, tx.id(i), nil, job))
+	tx.parts = append(tx.parts, model.AppendResumed(model.AppendTargets(nil, targets), m, c, tx.ids[i], nil, job))
 	tx.indexes = append(tx.indexes, i)
 }
 

@@ -128,7 +128,8 @@ func (m *Message) Kind() string {
 // outbox or delivered, and Kind.Message returns a value that a Schedule accepts.
 func (m *Message) NeedsQueue() bool { return m.Exchange == "" && (!m.Transient || m.Kind() != "") }
 
-// MessageID is an id that the broker has generated. Instance is chosen at random when the broker opens, and Number is a counter.
+// MessageID is a generated id, see backend.IDSource. Instance and Number are its two random halves; the remote protocol fixes their
+// names.
 type MessageID struct {
 	Instance, Number uint64
 	Stamp            *Stamp // not part of the id, but stored with it; nil unless a client may resend the publish
@@ -139,5 +140,6 @@ const GeneratedIDBytes = 16
 
 // String returns the id as deliveries show it.
 func (id MessageID) String() string {
-	return hex.EncodeToString(wire.AppendUint64(wire.AppendUint64(nil, id.Instance), id.Number))
+	raw := make([]byte, 0, GeneratedIDBytes)
+	return hex.EncodeToString(wire.AppendUint64(wire.AppendUint64(raw, id.Instance), id.Number))
 }

@@ -155,6 +155,9 @@ var cases = []func(*callers){
 	resultsOfAcks,
 	deadCallbackIsNoOrphan,
 
+	// generatedids.go
+	generatedIDsAreUnrelated,
+
 	// groupcontrol.go
 	groupPauseWithPriorities,
 	groupPauseWithActiveConsumer,

@@ -23,6 +23,7 @@ type sender struct {
 	id       uint64
 	floor    uint64
 	answered []bool // for each sequence number from floor on
+	ids      backend.IDSource
 
 	transient bool // it has stamped a transient message
 }
@@ -46,7 +47,7 @@ func (r *request) lowerFloor() {
 	r.stamp.Floor = max(end, model.MaxStampSpan) - model.MaxStampSpan
 }
 
-// stampLocked gives r n consecutive stamps, and returns the first with its generated id. A blocked publish keeps the floor from advancing,
+// stampLocked gives r n consecutive stamps, and returns the first with a generated id. A blocked publish keeps the floor from advancing,
 // and queues must remember every stamp above the floor. So after half of model.MaxStampSpan the client continues as a new sender.
 func (c *Client) stampLocked(r *request, n int) model.MessageID {
 	if c.sender == nil || len(c.sender.answered) > model.MaxStampSpan/2 {
@@ -60,7 +61,9 @@ func (c *Client) stampLocked(r *request, n int) model.MessageID {
 	r.stamps = n
 	r.stamp = model.Stamp{Sender: s.id, Seq: s.floor + uint64(len(s.answered)), Floor: s.floor}
 	s.answered = append(s.answered, make([]bool, n)...)
-	return model.MessageID{Instance: s.id, Number: r.stamp.Seq, Stamp: &r.stamp}
+	id := s.ids.Next()
+	id.Stamp = &r.stamp
+	return id
 }
 
 func (r *request) releaseStamps() {
@@ -303,6 +306,7 @@ func (c *Client) RelayAtomic(ctx context.Context, ms []model.Message, first mode
 			r.lowerFloor() // keepFloorsLocked cannot change the payload
 		}
 		c.mu.Unlock()
+		ms = backend.WithGeneratedIDs(ms, r.made)
 		defer func() {
 			c.mu.Lock()
 			defer c.mu.Unlock()

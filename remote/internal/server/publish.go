@@ -202,8 +202,8 @@ func (c *session) submitBlocked(to protocol.Lane) {
 	}
 }
 
-// senderOf derives the sender of a stamp from the client's name and the sender that it claims. Generated message ids reveal senders, and a
-// client that used another client's sender could make the queues drop that client's publishes as duplicates.
+// senderOf derives the sender of a stamp from the client's name and the sender that it claims. A client that used another client's sender
+// could make the queues drop that client's publishes as duplicates. The message IDs of an earlier release reveal senders.
 //
 // A client on a Unix socket with all permissions keeps its sender. It may be a relaying server that has derived the sender already, and
 // whose own client later resends to this process directly.

@@ -1,0 +1,116 @@
+package backend
+
+import (
+	"crypto/aes"
+	"crypto/cipher"
+	cryptorand "crypto/rand"
+	"encoding/binary"
+	"math/rand/v2"
+	"slices"
+	"sync"
+
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// IDSource generates random message IDs. Programs give IDs to their users, who ask for a result by them. So an ID must tell nothing about
+// another. Asking crypto/rand for each would slow a publish by several percent, so they are cut from a key stream of AES.
+//
+// The zero value is ready for use, by one goroutine at a time.
+type IDSource struct {
+	stream cipher.Stream
+	left   int // bytes at the start of buffer that no ID has used
+	buffer [32 * model.GeneratedIDBytes]byte
+}
+
+// Next returns a new ID, without a stamp.
+func (s *IDSource) Next() model.MessageID {
+	if s.left == 0 {
+		s.refill()
+	}
+	s.left -= model.GeneratedIDBytes
+	raw := s.buffer[s.left:]
+	return model.MessageID{Instance: binary.LittleEndian.Uint64(raw), Number: binary.LittleEndian.Uint64(raw[8:])}
+}
+
+func (s *IDSource) refill() {
+	if s.stream == nil {
+		key := make([]byte, 16)
+		_, _ = cryptorand.Read(key)    // it never fails
+		block, _ := aes.NewCipher(key) // the size of the key is valid
+		s.stream = cipher.NewCTR(block, make([]byte, aes.BlockSize))
+	}
+	clear(s.buffer[:])
+	s.stream.XORKeyStream(s.buffer[:], s.buffer[:])
+	s.left = len(s.buffer)
+}
+
+var idSources = sync.Pool{New: func() any { return new(IDSource) }}
+
+// BorrowIDSource returns a source for the caller alone, until it calls Release.
+func BorrowIDSource() *IDSource {
+	s, _ := idSources.Get().(*IDSource) // the pool holds nothing else
+	return s
+}
+
+// Release returns a borrowed source.
+func (s *IDSource) Release() { idSources.Put(s) }
+
+// NewMessageID returns one ID from a borrowed source.
+func NewMessageID() model.MessageID {
+	s := BorrowIDSource()
+	id := s.Next()
+	s.Release()
+	return id
+}
+
+// idsFrom returns the generator of the IDs in a client's transaction. Client and server must agree on it, so it never changes.
+func idsFrom(seed model.MessageID) *rand.ChaCha8 {
+	var key [32]byte
+	binary.LittleEndian.PutUint64(key[:], seed.Instance)
+	binary.LittleEndian.PutUint64(key[8:], seed.Number)
+	return rand.NewChaCha8(key)
+}
+
+func nextID(g *rand.ChaCha8) model.MessageID {
+	return model.MessageID{Instance: g.Uint64(), Number: g.Uint64()}
+}
+
+// WithGeneratedIDs returns a copy of a client's transaction in which every message has an ID. seed comes from an IDSource, and is
+// passed to Relayer.RelayAtomic as first.
+//
+// The shard of a message depends on its ID, and only that shard recognises a resend. So the client chooses the IDs. It sends them as text,
+// because a server of an earlier release would count on from first.
+func WithGeneratedIDs(ms []model.Message, seed model.MessageID) []model.Message {
+	g := idsFrom(seed)
+	ms = slices.Clone(ms)
+	for i := range ms {
+		if id := nextID(g); ms[i].ID == "" {
+			ms[i].ID = id.String()
+		}
+	}
+	return ms
+}
+
+// SplitGeneratedIDs undoes WithGeneratedIDs, since Dedup and routing treat a generated ID differently from a given one. It returns a copy
+// of the messages, and the generated ID and the stamp of each.
+//
+// A client of an earlier release sends messages without an ID. They count on from first, as on a server that may have stored them already.
+func SplitGeneratedIDs(ms []model.Message, first model.MessageID) ([]model.Message, []model.MessageID) {
+	g := idsFrom(first)
+	ms = slices.Clone(ms)
+	ids := make([]model.MessageID, len(ms))
+	stamps := make([]model.Stamp, len(ms))
+	for i := range ms {
+		ids[i] = nextID(g)
+		switch ms[i].ID {
+		case "":
+			ids[i] = model.MessageID{Instance: first.Instance, Number: first.Number + uint64(i)}
+		case ids[i].String():
+			ms[i].ID = ""
+		}
+		stamps[i] = *first.Stamp
+		stamps[i].Seq += uint64(i)
+		ids[i].Stamp = &stamps[i]
+	}
+	return ms, ids
+}
