@@ -33,7 +33,8 @@ type Message struct {
 	// Stats.Unroutable. Where publishing fails with ErrNotFound anyway, the error matches both.
 	Mandatory bool
 	// ID identifies the message, and is generated if empty. It never changes, even across redelivery and dead-lettering, so consumers and
-	// Queue.Dedup can use it as an idempotency key.
+	// Queue.Dedup can use it as an idempotency key. A generated ID is 32 random hexadecimal digits, and tells nothing about another. The
+	// IDs of unique jobs, steps and runs of schedules are derived, so they are no secrets.
 	ID       string
 	Priority uint8 // see Queue.Priorities
 	// Transient keeps the message in memory only, even in a durable queue, so it is confirmed without an fsync. It is lost when the broker

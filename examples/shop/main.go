@@ -6,7 +6,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"log/slog"
@@ -74,7 +73,7 @@ func api(b *bourse.Broker) http.Handler {
 		var o Order
 		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 64<<10)).Decode(&o); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
-		} else if id, err := charge.With(bourse.Message{ID: rand.Text(), Priority: o.Priority}).Enqueue(r.Context(), b, o); err != nil {
+		} else if id, err := charge.With(bourse.Message{Priority: o.Priority}).Enqueue(r.Context(), b, o); err != nil {
 			slog.Error("an order failed", "err", err)
 			http.Error(w, "try again later", http.StatusServiceUnavailable)
 		} else {

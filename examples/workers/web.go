@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -75,7 +74,7 @@ func routes(b *bourse.Broker) http.Handler {
 			http.Error(w, "email: "+err.Error(), http.StatusBadRequest)
 			return
 		}
-		id, err := welcome.With(randomID()).Enqueue(r.Context(), b, signup{Email: address.Address})
+		id, err := welcome.Enqueue(r.Context(), b, signup{Email: address.Address})
 		reply(w, id, err) // without an error, the job is on disk
 	})
 	mux.HandleFunc("POST /newsletter", func(w http.ResponseWriter, r *http.Request) {
@@ -84,18 +83,16 @@ func routes(b *bourse.Broker) http.Handler {
 			http.Error(w, "takes: "+err.Error(), http.StatusBadRequest)
 			return
 		}
-		id, err := mailing.With(randomID()).Enqueue(r.Context(), b, newsletter{Takes: takes})
+		id, err := mailing.Enqueue(r.Context(), b, newsletter{Takes: takes})
 		reply(w, id, err)
 	})
+	// All jobs of the queue have generated IDs, which a stranger cannot guess.
 	mux.HandleFunc("GET /jobs/{id}", func(w http.ResponseWriter, r *http.Request) {
 		status, err := b.Status(r.Context(), mailQueue.Name, r.PathValue("id"))
 		reply(w, status, err)
 	})
 	return http.NewCrossOriginProtection().Handler(mux)
 }
-
-// randomID keeps strangers from reading the status of a job, since the IDs that the broker generates can be guessed.
-func randomID() bourse.Message { return bourse.Message{ID: rand.Text()} }
 
 func reply(w http.ResponseWriter, result any, err error) {
 	switch {
