@@ -85,7 +85,7 @@ func api(b *bourse.Broker) http.Handler {
 		if status, err := b.Status(r.Context(), "orders", r.PathValue("id")); errors.Is(err, bourse.ErrNotFound) {
 			http.NotFound(w, r)
 		} else if err != nil {
-			slog.Error("an order failed", "err", err)
+			slog.Error("a status query failed", "err", err)
 			http.Error(w, "try again later", http.StatusServiceUnavailable)
 		} else {
 			_ = json.NewEncoder(w).Encode(status)
