@@ -24,7 +24,7 @@
 //   - overtake.go: the requests that overtake large messages; deliveries that were extended on their way
 //   - rpc.go: making a call and waiting for its result
 //   - budget.go: keeping calls that block from using up the budget that consumers need
-//   - publish.go: publishes and their stamps
+//   - publish.go, bodycopy.go: publishes and their stamps; the copy of a body that may have to be resent
 //   - calls.go, stats.go: declarations, queries and maintenance; statistics, with and without a context
 //   - groupstats.go, groupcontrol.go: the statistics of message groups; their pauses and limits
 //   - jobproblems.go: telling the server about the job problems of this process

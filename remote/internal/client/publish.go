@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
-	"sync"
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
@@ -123,46 +122,24 @@ func (c *Client) unknownOutcome(ctx context.Context, m *model.Message) error {
 type asyncPublish struct {
 	request
 	confirm backend.Confirm
-	body    *[]byte // backs message.Body, and returns to bodyCopies; may be nil
 }
-
-// The copies of bodies between these sizes are reused. A smaller one is cheaper to allocate.
-const (
-	minPooledBodyBytes = 256
-	maxPooledBodyBytes = 1 << 20
-)
-
-var bodyCopies = sync.Pool{New: func() any { return new([]byte) }}
 
 // keep copies m, because it may have to be sent after the call has returned: in the next session, or once more. The headers need no copy,
 // since start encodes them.
 func (p *asyncPublish) keep(m *model.Message) {
 	p.message = *m
 	p.message.Headers = nil
-	if n := len(m.Body); n >= minPooledBodyBytes && n <= maxPooledBodyBytes {
-		p.message.Body = nil
-		p.body, _ = bodyCopies.Get().(*[]byte) // the pool holds nothing else
-	}
+	p.message.Body = nil
 	p.message.CloneContent()
 	p.message.Headers = m.Headers
-	if p.body == nil {
-		return
-	}
-	if cap(*p.body) > 2*len(m.Body) { // the budget counts only the length
-		*p.body = nil
-	}
-	*p.body = append((*p.body)[:0], m.Body...)
-	p.message.Body = *p.body
+	p.message.Body = copyBody(m.Body)
 }
 
 func (p *asyncPublish) answered(_ *request, _ []byte, err error) {
 	// Free the message, since the caller may keep the Confirm.
+	releaseBody(p.message.Body)
 	p.message = model.Message{}
 	p.payload = nil
-	if p.body != nil {
-		bodyCopies.Put(p.body)
-		p.body = nil
-	}
 	p.confirm.Resolve(err)
 }
 
