@@ -23,7 +23,7 @@ type Credentials struct {
 
 // Access holds the permissions of a connection, as predicates on the names of queues and exchanges. They mean what they do in RabbitMQ,
 // where the default exchange is named "amq.default". A shard has the name of its queue. A nil predicate allows nothing. Connections call
-// them concurrently.
+// them concurrently. Read is asked again every five seconds for each consumer, and a refusal closes the connection.
 type Access struct {
 	Configure func(name string) bool // declare and delete
 	Write     func(name string) bool // publish to an exchange; be the target of a binding

@@ -11,7 +11,7 @@ const stalledReason = "other publishers have waited too long for the memory that
 	"connection hold; commit sooner"
 
 // monitor polls for the conditions that an idle connection would not learn of from a call: the broker is closed or has lost its cluster, an
-// exclusive queue has expired or was lost, or other connections are waiting for this connection's memory.
+// exclusive queue has expired or was lost, other connections are waiting for this connection's memory, or a permission has ended.
 func (s *Server) monitor() {
 	for tick := 1; s.timers.pause(s.running, monitorInterval); tick++ {
 		if c := s.budget.stalled(monitorInterval); c != nil {
@@ -35,6 +35,7 @@ func (s *Server) monitor() {
 				c.close(exceptionOf(err), 0)
 			} else if tick%slowTicks == 0 {
 				c.probe()
+				c.recheckConsumers()
 			}
 		}
 	}

@@ -43,6 +43,19 @@ func (c *connection) reauthorize() *exception {
 	return c.checkConsumers()
 }
 
+// recheckConsumers closes c if Access.Read has changed its answer for a running consumer.
+func (c *connection) recheckConsumers() {
+	err := recoverPanic(func() error {
+		if refusal := c.checkConsumers(); refusal != nil {
+			return refusal
+		}
+		return nil
+	})
+	if err != nil {
+		c.close(exceptionOf(err), 0)
+	}
+}
+
 // checkConsumers returns the reason to close c if it consumes a queue that it may not read, and otherwise nil.
 func (c *connection) checkConsumers() *exception {
 	for _, queue := range c.consumedQueues() {
