@@ -101,6 +101,20 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
+// abstractSocket is a listener that says that it has no file.
+type abstractSocket struct{ net.Listener }
+
+func (abstractSocket) Addr() net.Addr { return &net.UnixAddr{Net: "unix", Name: "@bourse"} }
+
+func TestAnAbstractSocketIsRefused(t *testing.T) {
+	inBubble(t, func(s *testServer) {
+		s.start()
+		server, err := remote.NewServer(s.b, remote.ServerOptions{Secret: remotetest.Secret})
+		require.NoError(s, err)
+		require.ErrorContains(s, server.Serve(abstractSocket{remotetest.NewPipes()}), "listen on a file")
+	})
+}
+
 func TestTCPIsNeverPlain(t *testing.T) {
 	inBubble(t, func(s *testServer) {
 		s.start()

@@ -138,8 +138,9 @@ func NewServer(b *bourse.Broker, opts ServerOptions) (*Server, error) {
 
 // Serve accepts clients on l until the server is shut down, and then returns nil. It closes l. It may be called for several listeners.
 //
-// Pass a plain listener: the server adds TLS itself. A Unix socket has neither TLS nor tokens, and admits whoever can open its file.
-// For any other listener, Serve returns a *bourse.InvalidError at once unless ServerOptions has a Secret or TLS.
+// Pass a plain listener: the server adds TLS itself. A Unix socket has neither TLS nor tokens, and admits whoever may write its file.
+// Serve returns a *bourse.InvalidError at once for an abstract socket, which has no file, and for any other listener unless ServerOptions
+// has a Secret or TLS.
 func (s *Server) Serve(l net.Listener) error { return s.s.Serve(l) }
 
 // Shutdown closes the listeners and ends all sessions. Requests in flight get a moment to finish, and the clients resend the rest to the

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -104,9 +105,8 @@ func (s *Server) enter() bool {
 func (s *Server) Serve(l net.Listener) error {
 	closeListener := sync.OnceFunc(func() { _ = l.Close() })
 	local := l.Addr().Network() == "unix"
-	if !local && s.TLS == nil {
+	if err := s.checkProtected(l.Addr(), local); err != nil {
 		closeListener()
-		err := engine.Invalid("ServerOptions.Secret", "is needed to serve %s, unless TLS is set; make one with `bourse secret`", l.Addr())
 		s.log.Error("a listener is not served", "err", err) // Serve usually runs on a goroutine whose result nobody reads
 		return err
 	}
@@ -135,6 +135,17 @@ func (s *Server) Serve(l net.Listener) error {
 			await(s.ctx.Done(), backoff)
 		}
 	}
+}
+
+// checkProtected refuses a listener that would admit everybody.
+func (s *Server) checkProtected(address net.Addr, local bool) error {
+	switch {
+	case !local && s.TLS == nil:
+		return engine.Invalid("ServerOptions.Secret", "is needed to serve %s, unless TLS is set; make one with `bourse secret`", address)
+	case local && strings.HasPrefix(address.String(), "@"):
+		return engine.Invalid("listener", "is the abstract socket %s, which every local user can open; listen on a file", address)
+	}
+	return nil
 }
 
 // await waits until c has a value or is closed, and returns false if that takes longer than d.
