@@ -247,8 +247,8 @@ func (c *connection) login(login Credentials) error {
 	})
 }
 
-// askLogin runs the program's code for a login, within the limit on concurrent calls. Unless its error is an exception, the login is
-// refused.
+// askLogin runs the program's code for a login, within the limits on concurrent calls and on wrong passwords. Unless its error is an
+// exception, the login is refused.
 func (c *connection) askLogin(login Credentials, ask func() error) error {
 	c.user = login.User
 	defer c.slot.Pause()()
@@ -258,7 +258,7 @@ func (c *connection) askLogin(login Credentials, ask func() error) error {
 	case <-c.ctx.Done():
 		return errDisconnect
 	}
-	err := ask()
+	err := c.server.guesses.Try(fmt.Sprint(login.Peer), login.User, login.Password, ask)
 	if _, explained := errors.AsType[*exception](err); err != nil && !explained {
 		return c.refuseLogin(login.Mechanism, err)
 	}

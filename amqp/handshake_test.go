@@ -37,6 +37,22 @@ func TestIdleSocketsDoNotDelayLogins(t *testing.T) {
 	})
 }
 
+func TestWrongPasswordsAreLimited(t *testing.T) {
+	brokertest.Bubble(t, bourse.Options{}, nil, func(t *testing.T, b *bourse.Broker) {
+		l := newPipes()
+		serveOn(t, b, Options{AllowPlaintext: true}, l)
+		logIn := func(password string) frame.ID {
+			return newPeer(t, l.dial()).logIn(hello{response: "\x00ann\x00" + password}).ID
+		}
+		for i := range 10 {
+			require.Equal(t, frame.ConnectionClose, logIn(fmt.Sprint(i)))
+		}
+		require.Equal(t, frame.ConnectionClose, logIn("secret"))
+		brokertest.Elapse(time.Minute)
+		require.Equal(t, frame.ConnectionOpenOk, logIn("secret"))
+	})
+}
+
 func TestRefusedLoginsLogLittle(t *testing.T) {
 	brokertest.Bubble(t, bourse.Options{}, nil, func(t *testing.T, b *bourse.Broker) {
 		var log bytes.Buffer

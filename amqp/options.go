@@ -17,7 +17,8 @@ import (
 // Options configure a Server. Only Login is required.
 type Options struct {
 	// Login authenticates a client and returns its permissions; see Users. Any error refuses the client, and is logged but not sent. It is
-	// called concurrently, and ctx ends when the handshake times out.
+	// called concurrently, and ctx ends when the handshake times out. Once it has refused ten different passwords of one user from one
+	// address, new ones are refused without a call for the rest of the minute.
 	Login func(ctx context.Context, c Credentials) (Access, error)
 	// Authenticate, if not nil, checks the credentials before the client has named its virtual host, so Credentials.VHost is empty. An
 	// error is a refused login. Login is then called with the virtual host, and its error is a refused virtual host, as in RabbitMQ.

@@ -29,6 +29,7 @@ type Server struct {
 	handshakes *accept.Handshakes
 	logins     chan struct{} // a semaphore for calls of Options.Login
 	refusals   *accept.Refusals
+	guesses    *accept.Guesses
 	budget     *budget
 	running    context.Context // ends when Shutdown begins
 	stop       context.CancelFunc
@@ -60,7 +61,7 @@ func NewServer(b *bourse.Broker, opts Options) (*Server, error) {
 	s := &Server{
 		opts: opts, timers: newTimers(), vhosts: map[string]*vhost{}, budget: newBudget(opts.MaxBodyBytes),
 		handshakes: opts.newHandshakes(), logins: make(chan struct{}, maxLogins), refusals: accept.NewRefusals(opts.Logger),
-		listeners: map[*net.Listener]bool{}, connections: map[*connection]bool{}, warned: map[string]bool{},
+		listeners: map[*net.Listener]bool{}, connections: map[*connection]bool{}, warned: map[string]bool{}, guesses: accept.NewGuesses(),
 	}
 	s.viewHandle = view.NewHandle(serverView{s})
 	s.listenerHandle = amqpdefs.NewHandle(definer{s})

@@ -56,12 +56,16 @@ func (r *request) logIn() error {
 	return nil
 }
 
-func (r *request) callLogin(name, password string) (User, error) {
+func (r *request) callLogin(name, password string) (u User, err error) {
 	if err := r.handler.logins.acquire(r.ctx); err != nil {
 		return User{}, err
 	}
 	defer r.handler.logins.release()
-	return r.handler.opts.Login(r.ctx, name, password)
+	err = r.handler.guesses.Try(r.RemoteAddr, name, password, func() (err error) {
+		u, err = r.handler.opts.Login(r.ctx, name, password)
+		return err
+	})
+	return u, err
 }
 
 // forbidden has RabbitMQ's status and spelling, which differs from that for a wrong password.

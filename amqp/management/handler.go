@@ -40,6 +40,7 @@ type Handler struct {
 	clock    *clock.Keeper // the system's, since autoscalers do not follow Broker.Clock
 	started  time.Duration // by that clock
 	refusals *accept.Refusals
+	guesses  *accept.Guesses
 	logins   semaphore
 	lists    semaphore
 	clients  *cache[[]view.Connection]
@@ -63,8 +64,8 @@ func NewHandler(server *amqp.Server, opts Options) (*Handler, error) {
 	}
 	h := &Handler{
 		server: view.Of(server), opts: opts, clock: clock.New(nil, nil), hosts: map[view.VHost]*host{},
-		refusals: accept.NewRefusals(cmp.Or(opts.Logger, slog.Default())),
-		logins:   make(semaphore, maxLogins), lists: make(semaphore, maxLists),
+		refusals: accept.NewRefusals(cmp.Or(opts.Logger, slog.Default())), guesses: accept.NewGuesses(),
+		logins: make(semaphore, maxLogins), lists: make(semaphore, maxLists),
 	}
 	h.started = monotonic(h.clock)
 	h.clients = newCache(h.clock, h.readClients)

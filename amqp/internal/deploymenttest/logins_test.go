@@ -8,13 +8,19 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strconv"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/amqp/management"
 	"github.com/boursemq/bourse/internal/server/deployment"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/remote"
 )
@@ -54,16 +60,52 @@ func TestGuest(t *testing.T) {
 		s.answers("guest:other / login", "403")
 
 		for path, h := range map[string]http.Handler{"/api/overview": s.managementAPI(), "/admin/overview": s.webUI()} {
-			admits := func(peer string) bool {
+			admits := func(peer string, headers ...string) bool {
 				r, w := httptest.NewRequest("GET", path, nil), httptest.NewRecorder()
 				r.RemoteAddr = peer
 				r.SetBasicAuth("guest", "guest")
+				for _, header := range headers {
+					r.Header.Set(header, "192.0.2.1")
+				}
 				h.ServeHTTP(w, r)
 				return w.Code == http.StatusOK
 			}
 			assert.Equal(t, want, [2]bool{admits("[::1]:1"), admits("192.0.2.1:1")}, "%s with %q", path, guest)
+			assert.Equal(t, want[1], admits("[::1]:1", "X-Forwarded-For"), "%s with %q, behind a proxy", path, guest)
 		}
 	}
+}
+
+func TestEveryLoginLimitsWrongPasswords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // the minute of the limit does not pass
+		b := brokertest.Open(t, bourse.Options{})
+		d, err := deployment.Open(t.Context(), read(t, fileOf(onlyGuest...), deployment.Scope{Guest: deployment.GuestAny}), b,
+			deployment.Options{Broker: bourse.Options{InMemory: true}})
+		require.NoError(t, err)
+		defer d.Close()
+		api, err := management.NewHandler(d.AMQP(), management.Options{Login: d.ManagementLogin})
+		require.NoError(t, err)
+		defer api.Close()
+		ui := http.NewServeMux()
+		d.MountWebUI(ui, func(string, string) bool { return false })
+
+		for path, h := range map[string]http.Handler{
+			"/api/overview": api, "/admin/overview": ui, "/overview": admin.Handler(b, admin.Options{Password: "guest"}),
+		} {
+			status := func(peer, password string) int {
+				r, w := httptest.NewRequest("GET", path, nil), httptest.NewRecorder()
+				r.RemoteAddr = peer
+				r.SetBasicAuth("guest", password)
+				h.ServeHTTP(w, r)
+				return w.Code
+			}
+			for i := range 10 {
+				assert.Equal(t, http.StatusUnauthorized, status("192.0.2.1:1", strconv.Itoa(i)), path)
+			}
+			assert.Equal(t, http.StatusUnauthorized, status("192.0.2.1:1", "guest"), path)
+			assert.Equal(t, http.StatusOK, status("192.0.2.2:1", "guest"), path)
+		}
+	})
 }
 
 func TestLoginsBesideTheFile(t *testing.T) {

@@ -1,5 +1,5 @@
-// Package accept protects a listener from peers that have not logged in. It limits how many of them there are (Handshakes), and how much
-// they can write to the log (Refusals, HungUp). Both follow the system clock, as sockets do.
+// Package accept protects a listener from peers that have not logged in. It limits how many of them there are (Handshakes), how fast they
+// can try passwords (Guesses), and how much they can write to the log (Refusals, HungUp). All follow the system clock, as sockets do.
 package accept
 
 import (

@@ -4,7 +4,10 @@ package basicauth
 import (
 	"crypto/sha256"
 	"crypto/subtle"
+	"errors"
 	"net/http"
+
+	"github.com/boursemq/bourse/internal/server/accept"
 )
 
 // Digest stands for a password or a whole login. The zero value matches nothing.
@@ -25,12 +28,22 @@ func Challenge(w http.ResponseWriter, text string) {
 	http.Error(w, text, http.StatusUnauthorized)
 }
 
-// Require passes to next the requests with a login that admits accepts, and challenges the others.
+var errNoLogin = errors.New("a login is required")
+
+// Require passes to next the requests with a login that admits accepts, and challenges the others. admits may ignore the user, so the
+// limit on wrong passwords counts all users as one.
 func Require(admits func(user, password string) bool, next http.Handler) http.Handler {
+	guesses := accept.NewGuesses()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		user, password, _ := r.BasicAuth()
-		if !admits(user, password) {
-			Challenge(w, "a login is required")
+		err := guesses.Try(r.RemoteAddr, "", user+":"+password, func() error {
+			if !admits(user, password) {
+				return errNoLogin
+			}
+			return nil
+		})
+		if err != nil {
+			Challenge(w, err.Error())
 			return
 		}
 		next.ServeHTTP(w, r)

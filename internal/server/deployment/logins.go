@@ -73,12 +73,23 @@ func checkPeer(u *users.User, peer string) error {
 	return nil
 }
 
+// peerOf returns the address of the client. Behind a proxy on this machine every client would seem local, so it returns "" for a request
+// that a proxy has marked.
+func peerOf(r *http.Request) string {
+	for _, header := range []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Proto", "X-Real-Ip"} {
+		if r.Header.Get(header) != "" {
+			return ""
+		}
+	}
+	return r.RemoteAddr
+}
+
 type peerKey struct{}
 
 // WithPeer tells the ManagementLogin behind api where each request comes from.
 func WithPeer(api http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		api.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), peerKey{}, r.RemoteAddr)))
+		api.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), peerKey{}, peerOf(r))))
 	})
 }
 

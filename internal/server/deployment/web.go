@@ -1,10 +1,12 @@
 package deployment
 
 import (
+	"errors"
 	"net/http"
 	"path"
 
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/server/accept"
 	"github.com/boursemq/bourse/internal/server/basicauth"
 	"github.com/boursemq/bourse/internal/server/users"
 )
@@ -43,7 +45,7 @@ func writeError(w http.ResponseWriter, status int, typ, message string) {
 // MountWebUI adds the web UI and the HTTP API to mux: those of the main virtual host at /admin/, and those of each virtual host at
 // /admin/vhosts/NAME/, under the name of its directory. isOperator recognizes a login that is not in the file and may do everything.
 func (d *Deployment) MountWebUI(mux *http.ServeMux, isOperator func(user, password string) bool) {
-	site := webUI{deployment: d, isOperator: isOperator}
+	site := webUI{deployment: d, isOperator: isOperator, guesses: accept.NewGuesses()}
 	mux.Handle("/admin/", site)
 	mux.Handle("/admin/vhosts/{vhost}/", site)
 }
@@ -51,15 +53,30 @@ func (d *Deployment) MountWebUI(mux *http.ServeMux, isOperator func(user, passwo
 type webUI struct {
 	deployment *Deployment
 	isOperator func(user, password string) bool
+	guesses    *accept.Guesses
+}
+
+var errNoManager = errors.New("a login is required, with the tag management, policymaker, monitoring or administrator")
+
+// logIn returns who has sent r: the operator, or a user who may see the web UI.
+func (ui webUI) logIn(r *http.Request) (user *users.User, operator bool, err error) {
+	name, password, _ := r.BasicAuth()
+	err = ui.guesses.Try(r.RemoteAddr, name, password, func() error {
+		operator = ui.isOperator(name, password)
+		user, _ = checkPassword(ui.deployment.Users(), name, password, peerOf(r)) // nil after an error, which grants nothing
+		if !operator && !user.MayManage() {
+			return errNoManager
+		}
+		return nil
+	})
+	return user, operator, err
 }
 
 func (ui webUI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	d := ui.deployment
-	name, password, _ := r.BasicAuth()
-	operator := ui.isOperator(name, password)
-	user, _ := checkPassword(d.Users(), name, password, r.RemoteAddr) // nil after an error, which grants nothing
-	if !operator && !user.MayManage() {
-		basicauth.Challenge(w, "a login is required, with the tag management, policymaker, monitoring or administrator")
+	user, operator, err := ui.logIn(r)
+	if err != nil {
+		basicauth.Challenge(w, err.Error())
 		return
 	}
 	wanted, toOthers := r.PathValue("vhost"), "../"

@@ -252,7 +252,7 @@ var layout = map[string]struct {
 	// A module of its own: it needs RabbitMQ's Go client.
 	"amqp/clienttest": {tests: []string{".", "amqp", "amqp/amqptest", "*"}},
 
-	"internal/server/accept":     {imports: []string{"internal/clock"}},
+	"internal/server/accept":     {tests: testModules, imports: []string{"internal/clock"}},
 	"internal/advice":            {tests: testModules, imports: []string{"engine"}},
 	"internal/rabbitmq/amqpnote": {},
 	"internal/rabbitmq/amqpargs": {tests: testModules, imports: []string{".", "internal/rabbitmq/amqpnote", "internal/model"}},
@@ -265,7 +265,7 @@ var layout = map[string]struct {
 		"internal/server/accept", "internal/server/httplimit", "internal/credential", "internal/jobhealth", "internal/model",
 		"internal/offline/backupfile", "internal/offsite", "internal/server/basicauth",
 	}},
-	"internal/server/basicauth": {},
+	"internal/server/basicauth": {imports: []string{"internal/server/accept"}},
 	"internal/server/httplimit": {tests: testModules, imports: []string{"internal/server/accept", "internal/clock"}},
 	"internal/server/openfiles": {},
 	"internal/bytesize":         {},
