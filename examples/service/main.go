@@ -11,8 +11,9 @@
 //	/healthz       liveness: 200 while the process is serving
 //	/readyz        readiness: 200 while it can accept sign-ups
 //
-// /admin/ asks for the password in ADMIN_PASSWORD, with any user name. Without that variable, the service listens only on a loopback
-// address, and prints a random password in that address. Ctrl-C or SIGTERM starts a graceful shutdown, and a second signal exits at once.
+// /admin/ asks for the password in ADMIN_PASSWORD, with any user name. Without that variable, the service prints a random password in its
+// address. It has no TLS, so it listens only on loopback, unless you pass -insecure-http behind a TLS proxy. Ctrl-C or SIGTERM starts a
+// graceful shutdown, and a second signal exits at once.
 package main
 
 import (
@@ -40,7 +41,7 @@ import (
 
 type config struct {
 	address, dir, password string
-	demo                   bool
+	demo, insecure         bool
 	send                   func(context.Context, letter) error
 }
 
@@ -49,6 +50,7 @@ func main() {
 	flag.StringVar(&c.address, "listen", "127.0.0.1:8080", "the address to listen on; port 0 picks a free port")
 	flag.StringVar(&c.dir, "dir", "service-data", "the broker's data directory")
 	flag.BoolVar(&c.demo, "demo", true, "generate demo sign-ups, some of which fail")
+	flag.BoolVar(&c.insecure, "insecure-http", false, "allow an address other than loopback, as behind a TLS proxy")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -61,8 +63,8 @@ func main() {
 
 // run serves until ctx ends, or until the server or the workers fail.
 func run(ctx context.Context, c config, out io.Writer) error {
-	if host, _, err := net.SplitHostPort(c.address); err == nil && c.password == "" && !isLoopback(host) {
-		return fmt.Errorf("-listen %s is not a loopback address: set ADMIN_PASSWORD", c.address)
+	if host, _, err := net.SplitHostPort(c.address); err == nil && !isLoopback(host) && (c.password == "" || !c.insecure) {
+		return fmt.Errorf("-listen %s is not a loopback address: set ADMIN_PASSWORD, and pass -insecure-http behind a TLS proxy", c.address)
 	}
 	listener, err := net.Listen("tcp", c.address)
 	if err != nil {

@@ -109,11 +109,12 @@ func TestPassword(t *testing.T) {
 	s.want(200, "ok", "GET", "/healthz", "")
 }
 
-func TestNoPasswordNeedsLoopback(t *testing.T) {
+func TestOtherAddressesNeedAPasswordAndAFlag(t *testing.T) {
 	// The port is invalid, so nothing listens even if the check is missing.
-	err := run(t.Context(), config{address: ":99999"}, io.Discard)
-	if err == nil || !strings.Contains(err.Error(), "ADMIN_PASSWORD") {
-		t.Errorf("got %v", err)
+	for _, c := range []config{{address: ":99999", insecure: true}, {address: ":99999", password: "secret"}} {
+		if err := run(t.Context(), c, io.Discard); err == nil || !strings.Contains(err.Error(), "-insecure-http") {
+			t.Errorf("%+v: got %v", c, err)
+		}
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"net/url"
 	"os"
 	"regexp"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/credential"
 )
 
 // apiClient is a client of the HTTP API of admin.Handler. The handler is that of a running program, or runs in this process on a closed
@@ -74,6 +76,9 @@ func (c *call) withAPI(openDir opener, as bourse.LocalOptions, f func(*apiClient
 		return f(api)
 	case c.dir == "":
 		transport, err := api.connect(c.at, c.login)
+		if err == nil {
+			err = c.useOwnLogin(api)
+		}
 		if err != nil {
 			return err
 		}
@@ -163,6 +168,32 @@ func (api *apiClient) connect(at string, headers []string) (*http.Transport, err
 	api.where = api.base
 	transport.Proxy = http.ProxyFromEnvironment
 	return transport, nil
+}
+
+// useOwnLogin logs in with BOURSE_LOGIN or BOURSE_LOGIN_FILE, unless the command has other credentials, or is a probe and needs none. That
+// may be the login of a serve command with the same environment, so it is sent only to this machine.
+func (c *call) useOwnLogin(api *apiClient) error {
+	u, err := url.Parse(api.base)
+	if err != nil || api.login.Get("Authorization") != "" || c.name == "probe" {
+		return err
+	}
+	if ip, _ := netip.ParseAddr(u.Hostname()); u.Hostname() != "localhost" && !ip.IsLoopback() {
+		return nil
+	}
+	c.define([]Flag{{Name: loginSource.option, Default: "", fromEnvironment: true}})
+	if err := c.readEnvironment(); err != nil {
+		return err
+	}
+	text, err := c.credential(loginSource)
+	if err != nil || text == "" {
+		return err
+	}
+	logins, err := credential.Logins(text)
+	if err != nil || len(logins) != 1 {
+		return fmt.Errorf("%s must hold one line USER:PASSWORD", c.origin(loginSource))
+	}
+	(&http.Request{Header: api.login}).SetBasicAuth(logins[0].User, logins[0].Password)
+	return nil
 }
 
 // apiError is an error response of the API.
@@ -263,7 +294,7 @@ func (api *apiClient) decode(method string, status int, text []byte, answer any)
 	said := fmt.Sprintf("%s answers %d %s", api.where, status, http.StatusText(status))
 	switch {
 	case status == http.StatusUnauthorized, status == http.StatusForbidden && (!ours || !problem.Error.forbids()):
-		return fmt.Errorf("%s: pass valid credentials with -H, with BOURSE_HEADER, or as user and password in the URL", said)
+		return fmt.Errorf("%s: pass valid credentials in BOURSE_HEADER, or for a loopback address USER:PASSWORD in BOURSE_LOGIN", said)
 	case ours && problem.Error.Type != "no_route":
 		problem.Error.result = problem.Result
 		return problem.Error

@@ -374,7 +374,7 @@ func TestLogin(t *testing.T) {
 		{[]string{"-at", as("s3cret%2F%40") + "/#/queues", "pause", "jobs"}, ""},
 		{[]string{"-at=" + address, "-H", "X-Token: s3cret", "stats"}, ""},
 		{[]string{"stats", "--at", address, "-H=X-Token:s3cret"}, ""},
-		{[]string{"-at", address, "stats"}, "401 Unauthorized: pass valid credentials with -H, with BOURSE_HEADER, or as user and password"},
+		{[]string{"-at", address, "stats"}, "401 Unauthorized: pass valid credentials in BOURSE_HEADER, or for a loopback address"},
 		{[]string{"-at", as("s3cret"), "-H", "Cookie: s3cret", "stats"}, "401"},
 		{[]string{"-at", as("s3cret") + "/moved", "stats"}, "not followed"},
 		{[]string{"-at", as("s3cret/x"), "stats"}, "%2F"},
@@ -392,6 +392,9 @@ func TestLogin(t *testing.T) {
 		require.NotContains(t, out+errs, "s3cret", c.args)
 	}
 	require.False(t, redirected.Load())
+	t.Setenv("BOURSE_LOGIN", "me:s3cret/@")
+	testBroker{t: t, at: address}.ok("stats")
+	t.Setenv("BOURSE_LOGIN", "")
 	t.Setenv("BOURSE_HEADER", "X-Token: s3cret\n")
 	testBroker{t: t, at: address}.ok("stats")
 }

@@ -28,7 +28,7 @@ var backupCommand = Command{
 	Name: "backup",
 	Args: "DIR TO",
 	Does: "writes a backup of DIR to the file TO, or to bourse-backup.tar if TO is a directory; - is stdout",
-	More: "-at also takes the address of an admin.Handler with Options.Backup, such as http://USER:PASSWORD@HOST/PREFIX.\n",
+	More: "-at also takes the address of an admin.Handler with Options.Backup, such as http://HOST/PREFIX.\n",
 	Flags: []Flag{
 		{Name: "keep", Arg: "N", Default: 0,
 			Usage: "with -at, for a schedule: write bourse-backup-TIME-BROKER.tar into the directory TO, which is created if need be, " +

@@ -90,7 +90,7 @@ var clusterCommand = Command{
   moves        list the replicas that are being moved; moves pause lets no further move start, until moves resume
   revive QUEUE continue a stopped queue from its surviving replica. It reports what may be lost, and asks unless -yes is given
   reserve-stop wait until this node may stop, and keep other nodes that a majority needs from stopping too; for a
-               preStop hook. At a loopback address it logs in with BOURSE_LOGIN. The exit status is that of a probe
+               preStop hook. The exit status is that of a probe
 
 The exit status is 0 if all members are up and there is neither a problem nor a change of members, or if the probe passes.
 It is 1 if not, if a probe gets no response, and if remove ends before the member is removed. It is 2 for any

@@ -5,14 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/boursemq/bourse/internal/credential"
 )
 
 // stopPoll is the longest wait of one request. The node keeps its place in the line from one request to the next.
@@ -42,9 +39,6 @@ func (c *call) reserveStop(wait, lasts time.Duration) error {
 	}
 	end := time.Now().Add(wait)
 	return c.within(wait, func(api *apiClient) error {
-		if err := c.useOwnLogin(api); err != nil {
-			return err
-		}
 		if !c.given("timeout") { // a request that hangs is then repeated within -wait
 			api.timeout = min(wait, stopPoll) + stopPoll
 		}
@@ -112,32 +106,6 @@ func (c *call) askToStop(api *apiClient, end time.Time, lasts time.Duration) (re
 		return stopResult{Reason: withoutLogins(err.Error())}, nil
 	}
 	return result, err
-}
-
-// useOwnLogin logs in with the login of a serve command that has the same environment, unless the command has other credentials. It sends
-// that login only to this machine.
-func (c *call) useOwnLogin(api *apiClient) error {
-	u, err := url.Parse(api.base)
-	if err != nil || api.login.Get("Authorization") != "" {
-		return err
-	}
-	if ip, _ := netip.ParseAddr(u.Hostname()); u.Hostname() != "localhost" && !ip.IsLoopback() {
-		return nil
-	}
-	c.define([]Flag{{Name: loginSource.option, Default: "", fromEnvironment: true}})
-	if err := c.readEnvironment(); err != nil {
-		return err
-	}
-	text, err := c.credential(loginSource)
-	if err != nil || text == "" {
-		return err
-	}
-	logins, err := credential.Logins(text)
-	if err != nil || len(logins) != 1 {
-		return fmt.Errorf("%s must hold one line USER:PASSWORD", c.origin(loginSource))
-	}
-	(&http.Request{Header: api.login}).SetBasicAuth(logins[0].User, logins[0].Password)
-	return nil
 }
 
 // printStops lists the members that hold a reservation, or wait for one.

@@ -24,6 +24,7 @@ func TestProbesListenerHasNoUI(t *testing.T) {
 	}
 	_, metrics := fetch(t, nil, at["metrics"], "")
 	require.Contains(t, metrics, `queue="jobs"`)
+	t.Setenv("BOURSE_LOGIN", "a probe does not read this")
 	for _, name := range []string{"live", "ready", "safe-to-stop"} {
 		testBroker{t: t, at: base}.ok("probe", name)
 	}

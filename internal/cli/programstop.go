@@ -92,9 +92,6 @@ func (c Call) withOwnNode(at string, f func(*call, *apiClient, clusterView) erro
 		return err
 	}
 	return client.reading(func(api *apiClient) error {
-		if err := client.useOwnLogin(api); err != nil {
-			return err
-		}
 		api.timeout = 2 * stopPoll
 		var v clusterView
 		if err := api.getKnown("/cluster", nil, "clustered", &v); err != nil {

@@ -27,7 +27,7 @@ var sharedFlags = []Flag{
 			"token that is made from the secret in BOURSE_SECRET_FILE or BOURSE_SECRET"},
 	{Name: "H", Arg: "HEADER", Default: repeated{},
 		Usage: "HTTP credentials, such as \"Authorization: Bearer TOKEN\"; default: the environment variable BOURSE_HEADER, which " +
-			"does not show in the process list; for basic authentication, use http://USER:PASSWORD@HOST/PREFIX"},
+			"does not show in the process list; or else, for a loopback address, USER:PASSWORD in BOURSE_LOGIN"},
 	{Name: "timeout", Arg: "TIME", Default: time.Minute,
 		Usage: "per request; default 1m, and none for replay, cancel and abort; 0: none"},
 	{Name: "json", Default: false, Usage: "print JSON instead of a table"},

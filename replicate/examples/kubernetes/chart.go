@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"log"
 	"net"
 	"net/http"
@@ -23,6 +24,9 @@ func serveChart(b *bourse.Broker, cfg replicate.Config) error {
 	go serveHTTP(os.Getenv("BOURSE_PROBES"), probes)
 
 	// The preStop hook uses the HTTP API, and operators the web UI.
+	if !strings.HasPrefix(os.Getenv("BOURSE_HTTP"), "127.0.0.1:") && os.Getenv("BOURSE_INSECURE_HTTP") != "true" {
+		return errors.New("BOURSE_HTTP has no TLS: set it to 127.0.0.1:PORT, or BOURSE_INSECURE_HTTP to true")
+	}
 	_, password, _ := strings.Cut(os.Getenv("BOURSE_LOGIN"), ":")
 	api := http.NewServeMux()
 	api.Handle("/admin/", admin.Handler(b, admin.Options{Password: password}))
