@@ -92,10 +92,13 @@ func (p *poster) post(ctx context.Context, r route) bool {
 	r.Body = sizedBody(e.Name, r.bytes+p.number%200)
 	a.emitAs(history.Sends, e)
 	if err := a.broker.Publish(ctx, r.Message); err != nil {
-		if !r.mayMissItsQueue() || !errors.Is(err, bourse.ErrNotFound) {
+		failed := history.Event{Kind: history.NotSent, Name: e.Name, Text: err.Error()}
+		if r.mayMissItsQueue() && errors.Is(err, bourse.ErrNotFound) {
+			failed.Queue = r.RoutingKey // the ledger checks that it has ended
+		} else {
 			a.expect("the publish of "+e.Name, err)
 		}
-		a.emit(history.Event{Kind: history.NotSent, Name: e.Name, Text: err.Error()})
+		a.emit(failed)
 		return false
 	}
 	a.emit(history.Event{Kind: history.Sent, Name: e.Name})

@@ -126,7 +126,7 @@ const (
 const (
 	Sends   Kind = "sends"    // a publish begins that must reach Queue, or the queues of that exchange; Text is its Promise
 	Sent    Kind = "sent"     // it was confirmed
-	NotSent Kind = "not-sent" // or it has failed, with the error in Text
+	NotSent Kind = "not-sent" // or it has failed, with the error in Text; Queue is set if that exclusive queue was not found
 	Listens Kind = "listens"  // the exclusive Queue is declared, and bound to the exchange with this name
 	Heard   Kind = "heard"    // the only reader of Queue has the message
 	Deaf    Kind = "deaf"     // that reader has learnt that its queue is lost, from the error in Text

@@ -35,6 +35,7 @@ type Ledger struct {
 	queues   map[string]*inbox
 	messages map[string]*posting // by name
 	pending  []*posting          // confirmed, and not settled yet
+	notFound []Event             // the publishes that have not found an exclusive queue, until that has ended
 	closes   map[int]bool        // by process: whether its shutdown has reported lost messages
 	ends     map[int]bool        // by process
 	moves    map[int][]time.Time // by process: when that client may have changed its server
@@ -72,6 +73,10 @@ func (l *Ledger) Add(e Event) {
 	case Sent:
 		l.messages[e.Name].confirmed = e.At
 		l.pending = append(l.pending, l.messages[e.Name])
+	case NotSent:
+		if e.Queue != "" {
+			l.notFound = append(l.notFound, e)
+		}
 	case Listens:
 		l.queues[e.Queue] = &inbox{listens: e, byStream: map[string][]Event{}}
 	case Heard:
@@ -163,7 +168,20 @@ func (l *Ledger) Settle(before time.Time) (wrong, owed []string) {
 		l.Lost += lost
 		return true
 	})
+	l.settleNotFound(&open, before)
 	return l.found.Wrong, open.Wrong
+}
+
+// settleNotFound demands the end of each exclusive queue that a publish has not found. Its reader may learn of that end later.
+func (l *Ledger) settleNotFound(owing *Result, before time.Time) {
+	l.notFound = slices.DeleteFunc(l.notFound, func(e Event) bool {
+		q := l.queues[e.Queue]
+		ended := q != nil && !q.ended.IsZero()
+		if !ended && e.At.Before(before) {
+			owing.wrongf(52, e, "has not found its queue, which has lived on")
+		}
+		return ended
+	})
 }
 
 // reaches reports whether a message is routed to a queue for certain.
