@@ -17,10 +17,13 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/durable"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/remote"
+	"github.com/boursemq/bourse/remote/internal/protocol"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -237,5 +240,55 @@ func TestHandlersLeaveTheDiskSpaceThatAcksNeed(t *testing.T) {
 			return nil
 		}, bourse.WorkOptions{}))
 		require.InDelta(t, 6<<20, fs.Used(), 1<<19)
+	})
+}
+
+// Once MaxPending publishes wait at full queues, further ones are held before they reach their queue.
+func TestHandlersPassThePublishesThatWaitAtTheirQueue(t *testing.T) {
+	const jobs = 30
+	hereAndRemote(t, littleMemory, func(t *testing.T, b *bourse.Broker) {
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", MaxMessages: 2, Overflow: bourse.Block}))
+		go func() { // ends with the broker
+			for i := range jobs {
+				b.PublishAsync(ctx, bourse.Message{RoutingKey: "q", Body: []byte{byte(i)}})
+			}
+		}()
+		synctest.Wait()
+		var order []byte
+		_, err := b.StartWork(ctx, "q", func(ctx context.Context, d *bourse.Delivery) error {
+			order = append(order, d.Body...)
+			if len(d.Body) == 0 {
+				return nil
+			}
+			return b.PublishBatch(ctx, slices.Repeat([]bourse.Message{{RoutingKey: "q"}}, 3))
+		}, bourse.WorkOptions{Concurrency: 1})
+		require.NoError(t, err)
+		brokertest.Elapse(10 * time.Second)
+		require.EqualValues(t, 4*jobs, brokertest.Stats(t, b, "q").Acked)
+		require.True(t, slices.IsSorted(order), "the blocked publishes keep their order: %v", order)
+	})
+}
+
+// A client could claim any pool, so the server believes it only where the client may consume.
+func TestOnlyAConsumerExceedsAQueue(t *testing.T) {
+	inBubble(t, func(s *testServer) {
+		s.opts.Authorize = func(a remote.Access) bool { return a.Action != remote.Consume || a.Client == "worker" }
+		s.start(bourse.Queue{Name: "q", MaxMessages: 1, Overflow: bourse.Block})
+		brokertest.Send(s, s.b, "q", "job")
+		m := bourse.Message{RoutingKey: "q"}
+		many := []string{"q"}
+		for i := range protocol.MaxPoolQueues {
+			many = append(many, fmt.Sprint("other", i))
+		}
+		for client, want := range map[string]error{"worker": nil, "publisher": bourse.ErrQueueFull} {
+			c := s.client(client)
+			as := func(queues ...string) context.Context {
+				return backend.ForHandler(s.within(time.Second), backend.NewPool(queues...))
+			}
+			require.ErrorIs(s, c.Publish(as("q"), m), want, client)
+			require.ErrorIs(s, c.Publish(as(many...), m), want, client)
+			require.ErrorIs(s, c.PublishAtomic(as("q"), []bourse.Message{m}), want, client)
+			require.ErrorIs(s, c.Publish(as("other"), m), bourse.ErrQueueFull, client)
+		}
 	})
 }

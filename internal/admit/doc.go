@@ -4,6 +4,7 @@
 //   - gate.go: the limit on unconfirmed publishes, and the queue of waiting publishers
 //   - memory.go: the memory limit
 //   - handlers.go: the reserve for the publishes of handlers
+//   - handlerwaits.go: the waits of handlers at full queues, which must not form a cycle
 //   - stall.go: what happens when memory stays full
 //   - shares.go: the share of each queue in memory
 //   - overfull.go: the limit of one node for the publishers of the others

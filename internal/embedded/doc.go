@@ -38,6 +38,7 @@
 //   - borrowed.go: giving the memory of a message back to a publisher that does not wait
 //   - autobatch.go: batching of many concurrent calls of Publish
 //   - fanout.go: a publish to several replicas, or one that waits at full queues
+//   - handlerroom.go: the messages of handlers that need no room in a queue with Block
 //   - earlyconfirm.go, earlybacklog.go: confirming a transient message before it is replicated; the calls that wait for such messages
 //   - route.go: routing, its cache, and the messages that it refuses or drops
 //

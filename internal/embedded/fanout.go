@@ -97,7 +97,8 @@ func (t *tally) refusedBy(a engine.Answer, targets []model.QueueID) {
 		case refusal.Why != machine.RefusedWaits:
 			t.refused = append(t.refused, p.broker.refusal(refusal))
 		case r != nil: // otherwise the queue is gone
-			waiters = append(waiters, r.Backpressure.NewWaiter(ctx, t, &p.message, p.id, refusal))
+			blocked, exceeds := t.blockedAt(refusal.Queue)
+			waiters = append(waiters, r.Backpressure.NewWaiter(ctx, blocked, &p.message, p.id, refusal, exceeds))
 		}
 	}
 	t.waiters = append(t.waiters, waiters...)

@@ -62,13 +62,18 @@ func (x *addition) keepFirst(count int) {
 	}
 }
 
-// checkQueue is Broker.checkTakesSteps, except that measureRoom has already decided for an offer to a queue with Block.
+// checkQueue is Broker.checkTakesSteps, except that measureRoom has already decided for an offer to a queue with Block, and that the
+// steps of a handler may need no room.
 func (x *addition) checkQueue(ctx context.Context, t *topology.Topology, id model.QueueID, step string) error {
 	err := x.broker.checkTakesSteps(ctx, t, id, step)
-	if def, _ := t.QueueByID(id); x.offered && blocks(&def) && errors.Is(err, backend.ErrQueueFull) {
+	if def, _ := t.QueueByID(id); blocks(&def) && errors.Is(err, backend.ErrQueueFull) && (x.offered || x.exceeds(ctx, id)) {
 		return nil
 	}
 	return err
+}
+
+func (x *addition) exceeds(ctx context.Context, id model.QueueID) bool {
+	return newHandlerTarget(x.broker, backend.PoolOf(x.broker.Guard.Shield(ctx)), id).exceeds()
 }
 
 func blocks(def *model.QueueDef) bool { return def.Limited() && def.Overflow == model.Block }
@@ -118,7 +123,7 @@ func (x *addition) measureRoom(ctx context.Context, awaited model.QueueID) (back
 	if x.checked && x.found.Exists && !x.found.Open { // no room would get further steps into the flow
 		return taken, nil
 	}
-	targets := x.blockingTargets()
+	targets := slices.DeleteFunc(x.blockingTargets(), func(t *blockingTarget) bool { return x.exceeds(ctx, t.def.ID) })
 	if len(targets) == 0 {
 		return taken, nil
 	}

@@ -383,11 +383,12 @@ func (p *publication) start(ctx context.Context, before *memoryRun) error {
 	if p.broker.Gate.TooManyBlocked() {
 		p.began = p.broker.Now()
 		before.submit()
+		pool := backend.PoolOf(p.broker.Guard.Shield(ctx))
 		if p.Yields() {
-			if p.reserve(chans.Ended) != nil {
+			if p.reserve(chans.Ended, pool) != nil {
 				return backend.ErrWouldBlock
 			}
-		} else if err := p.reserve(p.broker.Guard.Shield(ctx)); err != nil {
+		} else if err := p.reserve(p.broker.Guard.Shield(ctx), pool); err != nil {
 			return p.describe(err)
 		}
 	}
@@ -442,16 +443,19 @@ func (b *Broker) awaitGate(ctx context.Context, request admit.Request) error {
 }
 
 // reserve applies backpressure: it waits if p goes to a full queue while too many publishes already wait at full queues.
-func (p *publication) reserve(ctx context.Context) error {
+func (p *publication) reserve(ctx context.Context, pool backend.Pool) error {
 	// A routing error is ignored here, since findReplica reports it.
 	targets, _ := p.broker.route(&p.message, p.id, nil)
 	for _, id := range targets {
-		if r := p.broker.Replicas.Of(id); r != nil {
-			reserved, err := r.Backpressure.Reserve(ctx, id, p.message.GroupID, p.cost())
-			p.reserved = reserved
-			if reserved || err != nil {
-				return err
-			}
+		r, target := p.broker.Replicas.Of(id), newHandlerTarget(p.broker, pool, id)
+		if r == nil || !target.beginWait() {
+			continue
+		}
+		reserved, err := r.Backpressure.Reserve(ctx, id, p.message.GroupID, p.cost())
+		target.endWait()
+		p.reserved = reserved
+		if reserved || err != nil {
+			return err
 		}
 	}
 	return nil

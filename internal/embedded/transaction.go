@@ -41,6 +41,7 @@ type transaction struct {
 	parts       [][]byte            // the encoded messages, without the unroutable ones
 	indexes     []int               // for each part, its index in messages
 	republished []model.Republished // see exemptRepublished
+	exceeded    []model.QueueID     // the targets in which the messages need no room
 	replica     *replica.Replica    // the replica that has all target queues; nil if no message goes to a queue
 	queue       model.QueueID       // the first of these queues
 	few         [2]model.QueueID    // backs the targets of one message
@@ -153,6 +154,7 @@ func (tx *transaction) try(ctx context.Context) (again bool, err error) {
 	tx.parts = tx.parts[:0]
 	tx.indexes = tx.indexes[:0]
 	tx.republished = tx.republished[:0]
+	tx.exceeded = tx.exceeded[:0]
 	tx.replica = tx.ack.replica
 	tx.queue = tx.ack.settle.Queue
 	for i, m := range tx.messages {
@@ -174,7 +176,7 @@ func (tx *transaction) try(ctx context.Context) (again bool, err error) {
 		}
 	}
 	if tx.ack.replica != nil { // a low disk must take it from any consumer
-		ctx = backend.ForHandler(ctx)
+		ctx = backend.ForHandler(ctx, backend.NewPool())
 	}
 	answer, err := tx.replica.Log.Call(ctx, commandlog.DurablyEarly, tx.appendTo)
 	switch {
@@ -201,7 +203,8 @@ func (tx *transaction) appendTo(dst []byte, at model.Instant) []byte {
 	if tx.ack.replica != nil {
 		settle = &tx.ack.settle
 	}
-	return model.AppendTransaction(model.AppendHeader(dst, model.CmdTransaction, at), settle, tx.republished, tx.parts)
+	dst = model.AppendTransaction(model.AppendHeader(dst, model.CmdTransaction, at), settle, tx.republished, tx.parts)
+	return model.AppendExceeded(dst, tx.exceeded)
 }
 
 // exemptRepublished exempts the next part from deduplication if it republishes the acked message. The exemption covers the queue that
@@ -261,6 +264,11 @@ func (tx *transaction) add(ctx context.Context, i int, m *model.Message) error {
 	}
 	if m.Timed() {
 		tx.replica.WallClock.Sync()
+	}
+	for _, id := range targets {
+		if !slices.Contains(tx.exceeded, id) && tx.exceeds(ctx, id) {
+			tx.exceeded = append(tx.exceeded, id)
+		}
 	}
 	home, others := tx.broker.splitTargets(tx.returned, i, targets)
 	if len(home) > 0 {

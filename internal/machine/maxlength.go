@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"math"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -48,6 +49,12 @@ func (q *Queue) HasRoom(messages, bytes int64) bool {
 func (q *Queue) WouldBlock(n int64) bool {
 	size := uint32(n)
 	return q.Def.Overflow == model.Block && !q.fits(size) && !q.tooLarge(size)
+}
+
+// mayBeExceeded reports whether q accepts a message without room, if the command asks for that. The proposer knows whether it comes from a
+// handler on which q depends.
+func (q *Queue) mayBeExceeded() bool {
+	return q.Def.Overflow == model.Block && q.rules.letsHandlersExceed()
 }
 
 // tooLarge reports whether a message is refused because it does not fit even into the empty queue. Under strict limits, the overflow policy
@@ -230,7 +237,7 @@ func (q *Queue) checkLimits(fresh, freshBytes int64, updated bool) {
 	invariant.Check(q.Count.Evicted <= q.Count.Dead, "queue 12: %d evicted, %d dead", q.Count.Evicted, q.Count.Dead)
 	invariant.Check(q.blocked.over <= q.blocked.given, "queue 13: turn %d is over, %d were given", q.blocked.over, q.blocked.given)
 	invariant.Check(q.blocked.given > 0 || q.blocked == blockedPublishes{}, "queue 13: turns %+v", q.blocked)
-	if updated || q.sawUnsent || q.flows != nil { // no limit refuses a step
+	if updated || q.sawUnsent || q.mayBeExceeded() || q.flows != nil { // no limit refuses a step
 		return
 	}
 	if q.Def.StrictLimits && q.Def.Evicts() { // its excess may wait for a tick
@@ -309,11 +316,27 @@ func AppendBlockedEnqueue(dst []byte, at model.Instant, turn uint64, first bool)
 	return wire.AppendBool(wire.AppendUvarint(model.AppendHeader(dst, model.CmdBlockedEnqueue, at), turn), first)
 }
 
+// The flags of a CmdBlockedEnqueue.
+const (
+	blockedFirst byte = 1 << iota
+	blockedExceeds
+)
+
+// NoTurn is the turn of a publish that overtakes others, and so must not end their turns.
+const NoTurn = math.MaxUint64
+
+// AppendExceedingEnqueue is AppendBlockedEnqueue for a message that is accepted without room too. It then ends no turn.
+func AppendExceedingEnqueue(dst []byte, at model.Instant, turn uint64, first bool) []byte {
+	dst = AppendBlockedEnqueue(dst, at, turn, first)
+	dst[len(dst)-1] |= blockedExceeds
+	return dst
+}
+
 // blockedEnqueue retries a blocked publish to one queue. first marks the first of the publishes that are proposed together. If one of them
 // does not fit, the later ones must not overtake it.
 func (m *Machine) blockedEnqueue(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
-	turn, first := r.Uvarint(), r.Bool()
-	if r.Count(1) != 1 {
+	turn, flags := r.Uvarint(), r.Byte()
+	if flags > blockedFirst|blockedExceeds || r.Count(1) != 1 {
 		r.Fail()
 	}
 	id := model.QueueID(r.Uvarint())
@@ -328,7 +351,7 @@ func (m *Machine) blockedEnqueue(ref engine.Ref, size int, r *wire.Reader, out [
 	}
 	out = m.advance(q, out)
 	no := Refusal{Queue: id, Why: RefusedWaits, Size: in.size, Turn: turn}
-	q.blocked.stalled = q.blocked.stalled && !first
+	q.blocked.stalled = q.blocked.stalled && flags&blockedFirst == 0
 	switch {
 	case q.groupRefuses(&in):
 		no = q.groupRefusal(&in)
@@ -343,11 +366,13 @@ func (m *Machine) blockedEnqueue(ref engine.Ref, size int, r *wire.Reader, out [
 	case q.tooLarge(no.Size):
 		no.Why = RefusedLarge
 		q.Count.Rejected++
-	case q.blocked.stalled:
-	case !q.fits(q.counted(&in)):
-		q.blocked.stalled = q.blocked.given > 0
-	default:
+	case !q.blocked.stalled && q.fits(q.counted(&in)):
 		no.Why = 0
+	case flags&blockedExceeds != 0 && q.mayBeExceeded():
+		no.Why = 0
+		turn = NoTurn
+	default:
+		q.blocked.stalled = q.blocked.given > 0
 	}
 	if no.Why == 0 {
 		q.blocked.end(turn)

@@ -31,8 +31,8 @@ import (
 //  10. If ids last until their messages are done, each belongs to a message that is ready, unacked or delayed.
 //  11. If Dedup.FindsMessages, the id of each delayed message says when that message becomes ready.
 //  12. The backlog of messages that were never delivered is within the length limits. The exceptions are a dead letter that alone is too
-//     large, durable jobs that have started, duplicates that have replaced smaller messages, limits that were changed, and deliveries that
-//     were undone as model.Unsent.
+//     large, durable jobs that have started, duplicates that have replaced smaller messages, limits that were changed, deliveries that
+//     were undone as model.Unsent, and what handlers have published to a queue with Block.
 //  13. No turn of a blocked publish has ended that was not given out.
 //  14. With SingleActiveConsumer, the active consumer is subscribed and has an epoch, and no other subscribed consumer has unacked messages
 //     or is eligible. There is an active consumer whenever there is a candidate. Without the setting, singleActive is the zero value.

@@ -84,6 +84,7 @@ const (
 	//   - A replayed or retried job makes its queue evict nothing (maxlength.go, flowrecovery.go).
 	//   - A step that is lost cancels only the steps that depend on it, if its flow waits for replays (flowgraph/dependents.go).
 	//   - A signal that repeats the last value while a saved job waits again has an answer of its own (flowrecovery.go).
+	//   - The publish of a handler may exceed the limits of a queue with Block (maxlength.go, transaction.go).
 	RulesSafeDefaults
 
 	// RulesLatest is the highest version that this release knows.
@@ -320,6 +321,9 @@ func (r Rules) cancelsOnlyDependents() bool { return r >= RulesSafeDefaults }
 
 // reportsRepeatedSignals reports whether the saved job of a step answers a repeated signal with AnswerRepeated while it waits for another.
 func (r Rules) reportsRepeatedSignals() bool { return r >= RulesSafeDefaults }
+
+// letsHandlersExceed reports whether a command can ask to exceed the limits of a queue with Block.
+func (r Rules) letsHandlersExceed() bool { return r >= RulesSafeDefaults }
 
 // needsLayout reports whether a snapshot must name the version, which plainLayout cannot.
 func (r Rules) needsLayout() bool { return r != RulesFirst }

@@ -129,6 +129,7 @@ func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refu
 				refused = append(refused, no)
 			case q.tooLarge(p.size):
 				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedLarge, Size: p.size, Turn: uint64(i)})
+			case slices.Contains(x.Exceeded, q.Def.ID) && q.mayBeExceeded():
 			case !q.Def.Evicts() && q.Def.Exceeds(messages+s.messages, bytes+s.bytes):
 				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedFull, Size: p.size, Turn: uint64(i)})
 			}

@@ -137,7 +137,7 @@ func (k CommandKind) SkipToTargets(r *wire.Reader) {
 		}
 	case CmdBlockedEnqueue:
 		r.Uvarint()
-		r.Bool()
+		r.Byte()
 	case CmdTransfer:
 		DecodeReceipt(r)
 	case CmdContinue:

@@ -14,11 +14,13 @@ import (
 //	ack       1 byte, 1 if a delivery is acked; then queue, consumer, tag, slot. 2 if the acked message is republished: then, after
 //	          these, count, and for each the number of its part and the queue. 4 is added if the result of the ack comes last
 //	messages  count, then for each: length and bytes, which are as in an enqueue: count, queue ids, message
+//	exceeded  count, queue ids; only if there are any
 type Transaction struct {
 	Acks        bool
 	Ack         Settle // the delivery to ack: queue, consumer, tag, slot and result
 	Republished []Republished
 	Parts       []TransactionPart
+	Exceeded    []QueueID // the queues with Block in which the messages need no room
 }
 
 // Republished says that a part is the acked message itself, going to a queue in which it was before. It is not a duplicate there, even if
@@ -74,6 +76,14 @@ func AppendTransaction(dst []byte, ack *Settle, again []Republished, parts [][]b
 	return dst
 }
 
+// AppendExceeded appends Transaction.Exceeded to what AppendTransaction has written.
+func AppendExceeded(dst []byte, queues []QueueID) []byte {
+	if len(queues) == 0 {
+		return dst
+	}
+	return AppendTargets(dst, queues)
+}
+
 // decodeTransactionHead reads what comes before the messages, and how many messages there are.
 func decodeTransactionHead(r *wire.Reader) (x Transaction, n int) {
 	first := r.Byte()
@@ -108,7 +118,7 @@ func decodeTransactionHead(r *wire.Reader) (x Transaction, n int) {
 	return x, n
 }
 
-// DecodeTransaction reads what AppendTransaction wrote. It fails r if a part has no queue.
+// DecodeTransaction reads what AppendTransaction and AppendExceeded wrote. It fails r if a part has no queue.
 func DecodeTransaction(r *wire.Reader) Transaction {
 	x, n := decodeTransactionHead(r)
 	for range n {
@@ -126,6 +136,12 @@ func DecodeTransaction(r *wire.Reader) Transaction {
 			return x
 		}
 		x.Parts = append(x.Parts, p)
+	}
+	if r.Len() > 0 {
+		x.Exceeded = DecodeTargets(r)
+		if len(x.Exceeded) == 0 {
+			r.Fail()
+		}
 	}
 	return x
 }

@@ -23,6 +23,8 @@ import (
 //
 // No wakeup is lost: after each batch of commands, and after each change of the waiters, it checks whether the first waiter fits into its
 // queue. All waiters that fit are proposed together. The next check follows when the last of them has its answer.
+//
+// A waiter that may exceed the limits goes with the next batch, wherever it stands.
 type Backpressure struct {
 	core
 	leader *Leadership
@@ -32,11 +34,13 @@ type Backpressure struct {
 
 // fullQueue has the publishes that wait for room in one queue. It is removed when there are none.
 type fullQueue struct {
-	queue    model.QueueID
-	waiters  list.List // of *Waiter, oldest first
-	inFlight int       // waiters that are proposed and have no answer yet
-	asking   bool      // a proxy waits for its host to report room
-	deferred list.List // of *admit.Deferred, see Reserve
+	queue     model.QueueID
+	waiters   list.List // of *Waiter, oldest first
+	exceeding list.List // of *Waiter: those of waiters that need no room
+	inFlight  int       // waiters that are proposed and have no answer yet
+	asking    bool      // a proxy waits for its host to report room
+	reported  int       // the waiters for which the host has reported room, until they are proposed
+	deferred  list.List // of *admit.Deferred, see Reserve
 }
 
 // maxAdmitBatch is the maximum number of waiters that are proposed together.
@@ -70,19 +74,24 @@ type Waiter struct {
 	first bool              // it is the first of its batch
 	body  *model.Compressed // nil if the body is not compressed
 
-	// The replica lock guards these.
-	size     uint32        // of its command, as far as that is known
-	element  *list.Element // in fullQueue.waiters; nil if it is not there
-	proposed bool
+	// The replica lock guards these. They do not change while it is proposed.
+	exceeds          bool          // it needs no room
+	overtakes        bool          // an earlier waiter is not in its batch
+	exceedingElement *list.Element // in fullQueue.exceeding; nil if it is not there
+	size             uint32        // of its command, as far as that is known
+	element          *list.Element // in fullQueue.waiters; nil if it is not there
+	proposed         bool
 }
 
 // NewWaiter returns the waiter for a message that a queue has refused with machine.RefusedWaits. The caller must then call Wait.
+// exceeds says that the message needs no room.
 func (b *Backpressure) NewWaiter(
-	ctx context.Context, p BlockedPublish, m *model.Message, generatedID model.MessageID, refusal machine.Refusal,
+	ctx context.Context, p BlockedPublish, m *model.Message, generatedID model.MessageID, refusal machine.Refusal, exceeds bool,
 ) *Waiter {
 	size := uint32(len(m.Body)) // an underestimate; the answer to the first attempt has the exact size
 	return &Waiter{
 		owner: b, publish: p, message: m, generatedID: generatedID, queue: refusal.Queue, turn: refusal.Turn, ctx: ctx, size: size,
+		exceeds: exceeds,
 	}
 }
 
@@ -91,7 +100,14 @@ func (w *Waiter) Patience() context.Context { return w.owner.env.Guard.Shield(w.
 
 // AppendTo implements engine.Proposal. It is called while the publish is pinned.
 func (w *Waiter) AppendTo(dst []byte) []byte {
-	dst = machine.AppendBlockedEnqueue(dst, w.owner.env.Now(), w.turn, w.first)
+	switch now := w.owner.env.Now(); {
+	case w.overtakes:
+		dst = machine.AppendExceedingEnqueue(dst, now, machine.NoTurn, false)
+	case w.exceeds:
+		dst = machine.AppendExceedingEnqueue(dst, now, w.turn, w.first)
+	default:
+		dst = machine.AppendBlockedEnqueue(dst, now, w.turn, w.first)
+	}
 	dst = model.AppendTargets(dst, []model.QueueID{w.queue})
 	return model.AppendCompressed(dst, w.message, w.body, w.generatedID, nil)
 }
@@ -120,6 +136,7 @@ func (w *Waiter) Done(a engine.Answer, err error) {
 	stays := false
 	if refusal.Why == machine.RefusedWaits {
 		w.size = refusal.Size
+		full.stopExceeding(w) // the queue is sealed or was updated, and a retry at once would spin
 		err = b.checkWaitLocked(w)
 		stays = err == nil
 	}
@@ -149,6 +166,9 @@ func (w *Waiter) Wait() {
 			b.full[w.queue] = full
 		}
 		w.element = full.waiters.PushBack(w)
+		if w.exceeds {
+			w.exceedingElement = full.exceeding.PushBack(w)
+		}
 		b.admitLocked(full)
 	}
 	b.state.Unlock()
@@ -193,8 +213,19 @@ func (b *Backpressure) checkWaitLocked(w *Waiter) error {
 func (b *Backpressure) removeWaiterLocked(full *fullQueue, w *Waiter) {
 	full.waiters.Remove(w.element)
 	w.element = nil
+	full.stopExceeding(w)
 	if full.waiters.Len() == 0 {
 		b.removeQueueLocked(full)
+	}
+}
+
+// stopExceeding makes w an ordinary waiter.
+func (full *fullQueue) stopExceeding(w *Waiter) {
+	if w.exceeds {
+		full.exceeding.Remove(w.exceedingElement)
+		w.exceedingElement = nil
+		w.exceeds = false
+		w.overtakes = false
 	}
 }
 
@@ -262,7 +293,7 @@ func (b *Backpressure) admitAllLocked() {
 
 // admitLocked proposes as many waiters as there is room for, in order. If the queue is gone it proposes all of them.
 func (b *Backpressure) admitLocked(full *fullQueue) {
-	if full.inFlight > 0 || full.asking || b.state.ClosingLocked() || !b.takesPublishesLocked() {
+	if full.inFlight > 0 || b.state.ClosingLocked() || !b.takesPublishesLocked() {
 		return
 	}
 	q := b.state.QueueLocked(full.queue)
@@ -284,11 +315,14 @@ func (b *Backpressure) admitLocked(full *fullQueue) {
 			}
 		}
 	}
-	if b.state.IsProxy() {
+	fitting := full.reported
+	full.reported = 0
+	if !b.state.IsProxy() {
+		fitting = countFitting(q, sizes)
+	} else if fitting == 0 && !full.asking && full.waiters.Len() > full.exceeding.Len() {
 		b.askHostForRoomLocked(full, slices.Collect(sizes))
-	} else {
-		b.proposeFirstLocked(full, countFitting(q, sizes))
 	}
+	b.proposeLocked(full, full.nextBatch(fitting))
 }
 
 // countFitting returns how many messages of these sizes a queue has room for, in order. If q is nil, it counts all of them.
@@ -335,7 +369,7 @@ func (b *Backpressure) HasRoom(ctx context.Context, id model.QueueID) (bool, err
 // roomTimeout is how long a proxy waits for room before it asks again. Its first waiter may have left, and the next may be smaller.
 const roomTimeout = time.Second
 
-// askHostForRoomLocked is admitLocked for a proxy.
+// askHostForRoomLocked is countFitting for a proxy. It calls admitLocked when it has the answer.
 func (b *Backpressure) askHostForRoomLocked(full *fullQueue, sizes []uint32) {
 	full.asking = true
 	b.state.Go(func() { // ends after roomTimeout, or with the log
@@ -346,21 +380,38 @@ func (b *Backpressure) askHostForRoomLocked(full *fullQueue, sizes []uint32) {
 		b.state.Lock()
 		defer b.state.Unlock()
 		full.asking = false
-		if b.full[full.queue] == full && !b.state.ClosingLocked() {
-			b.proposeFirstLocked(full, n)
+		full.reported = n
+		if b.full[full.queue] == full {
 			b.admitLocked(full)
 		}
 	})
 }
 
-// proposeFirstLocked proposes up to n waiters, on a new goroutine.
-func (b *Backpressure) proposeFirstLocked(full *fullQueue, n int) {
-	var batch []*Waiter
-	for e := full.waiters.Front(); e != nil && len(batch) < n; e = e.Next() {
-		w, _ := e.Value.(*Waiter) // the list holds nothing else
+// nextBatch returns the first waiters, of which so many fit, and those that need no room. It marks them as proposed.
+func (full *fullQueue) nextBatch(fitting int) (batch []*Waiter) {
+	add := func(w *Waiter, overtakes bool) {
 		w.proposed = true
+		w.overtakes = overtakes
 		batch = append(batch, w)
 	}
+	for e := full.waiters.Front(); e != nil && len(batch) < maxAdmitBatch; e = e.Next() {
+		w, _ := e.Value.(*Waiter) // the list holds nothing else
+		if len(batch) >= fitting && !w.exceeds {
+			break
+		}
+		add(w, false)
+	}
+	for e := full.exceeding.Front(); e != nil && len(batch) < maxAdmitBatch; e = e.Next() {
+		w, _ := e.Value.(*Waiter) // the list holds nothing else
+		if !w.proposed {
+			add(w, true)
+		}
+	}
+	return batch
+}
+
+// proposeLocked proposes a batch, on a new goroutine.
+func (b *Backpressure) proposeLocked(full *fullQueue, batch []*Waiter) {
 	if len(batch) == 0 {
 		return
 	}

@@ -14,10 +14,11 @@ import (
 // Env is what the replicas of one broker share. All fields except the atomics are fixed before the first replica is made.
 type Env struct {
 	brokerenv.Env
-	Gate   admit.Gate
-	Meters Meters
-	Mode   Mode
-	On     Hooks
+	Gate         admit.Gate
+	HandlerWaits admit.HandlerWaits
+	Meters       Meters
+	Mode         Mode
+	On           Hooks
 
 	DeadLetters backend.DeadLetterQueues // of Routes
 }

@@ -79,6 +79,14 @@ func (a *Assignment) Describe(err error) error {
 	return errtext.Errorf("work on %s: %w", quoted(a.Queues), err)
 }
 
+func (a *Assignment) pool() backend.Pool {
+	names := make([]string, len(a.Queues))
+	for i, q := range a.Queues {
+		names[i] = q.Name
+	}
+	return backend.NewPool(names...)
+}
+
 // Weighted is the name of a queue with its weight.
 type Weighted struct {
 	Name   string
@@ -181,7 +189,7 @@ func (ws *Workers) newWork(ctx, safe context.Context, a Assignment, shared *slot
 		return nil, a.Describe(ws.drained())
 	}
 	w := &Work{
-		Workers: ws, Assignment: a, ctx: safe, values: backend.ForHandler(context.WithoutCancel(ctx)), slots: shared,
+		Workers: ws, Assignment: a, ctx: safe, values: backend.ForHandler(context.WithoutCancel(ctx), a.pool()), slots: shared,
 		canceled: make(chan struct{}), closing: make(chan struct{}), signal: make(backend.Signal, 1),
 	}
 	w.collector = w.newCollector()

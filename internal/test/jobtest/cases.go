@@ -180,6 +180,14 @@ var cases = []func(*callers){
 	// groupstats.go
 	largestGroupsOfAllShards,
 
+	// handlerroom.go
+	handlerExceedsItsOwnQueue,
+	handlerExceedsEachKindOfQueue,
+	handlerExceedsQueueOfItsPool,
+	othersWaitAtExceededQueue,
+	handlerWaitsAtOtherQueueButInNoCycle,
+	stepsOfHandlerExceedItsOwnQueue,
+
 	// kinds.go
 	eachKindReachesItsHandler,
 	reachesItsKindHandler,

@@ -31,11 +31,11 @@ type request struct {
 	class int
 	bytes int
 	done  outcome
+	pool  backend.Pool // of the handler that makes it, or ""
 
 	share       share // of a call
 	reserved    bool  // it counts in Client.reserved
 	nonBlocking bool  // from TryPublish: fail instead of waiting for room
-	byHandler   bool  // see backend.ForHandler
 	mayDrop     bool  // it was sent without its Transient, so the server does not know that its queue need not exist
 
 	call    string // "" for a publish
@@ -66,8 +66,9 @@ type outcome interface {
 
 // submit registers r and sends it if there is a session. It blocks while too many requests are unanswered.
 func (c *Client) submit(ctx context.Context, r *request) error {
-	r.byHandler = backend.IsForHandler(ctx)
-	if r.byHandler && r.share == submitting { // the calls of that share may be waiting for this handler
+	r.pool = protocol.PoolFor(backend.PoolOf(ctx), &r.message)
+	r.bytes += len(r.pool)
+	if r.pool != "" && r.share == submitting { // the calls of that share may be waiting for this handler
 		r.share = 0
 	}
 	if err := c.takeSlot(ctx, r); err != nil {
@@ -157,7 +158,7 @@ func (c *Client) admitsLocked(r *request) bool {
 	case watching:
 		return all.Admits(protocol.MaxWatches)
 	}
-	return below(all, 2) || below(all, 1) && below(c.reserved[protocol.LaneOf(&r.message, r.byHandler)], 256)
+	return below(all, 2) || below(all, 1) && below(c.reserved[protocol.LaneOf(&r.message, r.pool)], 256)
 }
 
 // below reports whether b is less than 1/share of the budget for publishes.
@@ -166,7 +167,7 @@ func below(b protocol.Budget, share int) bool {
 }
 
 func (c *Client) reserveLocked(r *request, change func(*protocol.Budget, int)) {
-	to := protocol.LaneOf(&r.message, r.byHandler)
+	to := protocol.LaneOf(&r.message, r.pool)
 	b := c.reserved[to]
 	change(&b, r.bytes)
 	if b.Count == 0 {
@@ -209,23 +210,27 @@ func (s *session) accepts(r *request) error {
 
 func (s *session) sendLocked(r *request) {
 	r.sent = true
-	class := s.classOfLocked(r)
-	call, publish := byte(protocol.FrameCall), byte(protocol.FramePublish)
-	if r.byHandler && slices.Contains(s.features, protocol.FeatureHandlers) {
-		call = protocol.FrameHandlerCall
-		publish = protocol.FrameHandlerPublish
-	}
 	if r.call != "" {
-		b := wire.AppendString(wire.AppendUvarint(s.link.BeginAs(class, call), r.id), r.call)
+		b := wire.AppendString(wire.AppendUvarint(s.beginLocked(r, protocol.FrameCall, protocol.FrameHandlerCall), r.id), r.call)
 		s.link.End(append(b, s.argumentsOf(r)...))
 	} else {
 		if r.message.Transient && r.sender == nil && slices.Contains(s.features, protocol.FeatureEarlyConfirms) {
 			r.mayDrop = !r.message.NeedsQueue() && !r.message.Mandatory
 			r.message.Transient = false // the message is relayed, and its sender does not learn when this session ends
 		}
-		s.link.End(protocol.AppendPublish(s.link.BeginAs(class, publish), r.id, r.made, &r.message, r.payload))
+		b := s.beginLocked(r, protocol.FramePublish, protocol.FrameHandlerPublish)
+		s.link.End(protocol.AppendPublish(b, r.id, r.made, &r.message, r.payload))
 	}
 	s.flush()
+}
+
+// beginLocked begins the frame of r, which has one of two kinds.
+func (s *session) beginLocked(r *request, plain, ofHandler byte) []byte {
+	class := s.classOfLocked(r)
+	if r.pool == "" || !slices.Contains(s.features, protocol.FeatureHandlers) {
+		return s.link.BeginAs(class, plain)
+	}
+	return wire.AppendString(s.link.BeginAs(class, ofHandler), string(r.pool))
 }
 
 // resendLocked sends all requests in a new session, and returns those that its server cannot take.

@@ -69,6 +69,26 @@ func (c *session) mayUse(ctx context.Context, action Action, queue string) error
 	return c.checkLock(ctx, queue)
 }
 
+// permittedPool returns the queues of a claimed pool from which the client may consume. Otherwise any publisher could exceed the limits of
+// a queue with Block.
+func (c *session) permittedPool(claimed backend.Pool) backend.Pool {
+	if claimed == "" || c.Authorize == nil {
+		return claimed
+	}
+	var permitted []string
+	checked := 0
+	for queue := range claimed.Queues() {
+		checked++
+		if checked > protocol.MaxPoolQueues {
+			break
+		}
+		if c.may(Access{Action: Consume, Queue: queue}) == nil {
+			permitted = append(permitted, queue)
+		}
+	}
+	return backend.NewPool(permitted...)
+}
+
 func (c *session) mayPublishOrConsume(queue string) error {
 	if c.may(Access{Action: Publish, Queue: queue}) == nil && (!c.AMQPRules || c.may(Access{Action: Bind, Queue: queue}) == nil) {
 		return nil

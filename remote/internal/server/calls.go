@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/outbound"
@@ -76,7 +77,7 @@ func handleAdministration[A any](call protocol.Call[A, protocol.None], order ord
 	})
 }
 
-func (c *session) startCall(id uint64, name string, args []byte, byHandler bool) error {
+func (c *session) startCall(id uint64, name string, args []byte, pool backend.Pool) error {
 	h, ok := handlers[name]
 	if !ok {
 		return link.Violation("unknown call %.64q", name)
@@ -93,7 +94,7 @@ func (c *session) startCall(id uint64, name string, args []byte, byHandler bool)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r, err := c.admitLocked(id, class, len(args))
+	r, err := c.admitLocked(id, class, len(args)+len(pool))
 	if r == nil {
 		return err
 	}
@@ -108,7 +109,7 @@ func (c *session) startCall(id uint64, name string, args []byte, byHandler bool)
 		c.workers.Go(func() { // ends with ctx at the latest
 			defer cancel(nil)
 			c.publisher.awaitMark(c, mark, publisherTimeout)
-			c.runCall(ctx.of(byHandler), r, h, args)
+			c.runCall(ctx.of(c.permittedPool(pool)), r, h, args)
 		})
 	}
 	if h.order == asPublish {

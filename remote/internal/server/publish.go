@@ -46,17 +46,17 @@ type submitter struct {
 
 type decodedPublish struct {
 	*request
-	m         model.Message
-	id        model.MessageID
-	stamp     model.Stamp
-	byHandler bool
+	m     model.Message
+	id    model.MessageID
+	stamp model.Stamp
+	pool  backend.Pool
 }
 
 type queuedPublish struct {
 	*request
-	frame     []byte // nil for a transaction
-	call      func() // starts the transaction
-	byHandler bool
+	frame []byte // nil for a transaction
+	call  func() // starts the transaction
+	pool  backend.Pool
 }
 
 // publishMark has a channel that is closed when that many publishes have been started.
@@ -65,12 +65,12 @@ type publishMark struct {
 	reached chan struct{}
 }
 
-func (c *session) queuePublish(id uint64, frame []byte, byHandler bool) error {
+func (c *session) queuePublish(id uint64, frame []byte, pool backend.Pool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r, err := c.admitLocked(id, publishing, len(frame))
+	r, err := c.admitLocked(id, publishing, len(frame)+len(pool))
 	if r != nil {
-		c.queueLocked(queuedPublish{request: r, frame: frame, byHandler: byHandler})
+		c.queueLocked(queuedPublish{request: r, frame: frame, pool: pool})
 	}
 	return err
 }
@@ -119,7 +119,7 @@ func (c *session) publishAll() {
 }
 
 func (c *session) publish(with *submitter, q queuedPublish) error {
-	d, in := decodedPublish{request: q.request, byHandler: q.byHandler}, wire.NewReader(q.frame)
+	d, in := decodedPublish{request: q.request, pool: c.permittedPool(q.pool)}, wire.NewReader(q.frame)
 	d.id, d.stamp = protocol.DecodePublish(&in, &d.m)
 	if in.Err() != nil {
 		return link.Violation("malformed publish")
@@ -153,7 +153,7 @@ func (c *session) submit(with *submitter, d *decodedPublish, mayBlock bool) bool
 	with.stamp.Sender = with.sender
 	id := model.MessageID{Instance: d.id.Instance, Number: d.id.Number, Stamp: &with.stamp}
 	d.m.Transient = d.m.Transient && !c.dropsTransient
-	pending := c.backend.Relay(with.ctx.of(d.byHandler), d.m, id, mayBlock, d.request)
+	pending := c.backend.Relay(with.ctx.of(d.pool), d.m, id, mayBlock, d.request)
 	c.mu.Lock()
 	d.cancel = nil
 	d.pending = pending
@@ -168,7 +168,7 @@ func (c *session) submit(with *submitter, d *decodedPublish, mayBlock bool) bool
 // queueBlocked queues d behind the blocked publishes of its lane. If there are none it returns false, unless first is set, which
 // starts a new queue.
 func (c *session) queueBlocked(d *decodedPublish, first bool) bool {
-	p, to := &c.publisher, protocol.LaneOf(&d.m, d.byHandler)
+	p, to := &c.publisher, protocol.LaneOf(&d.m, d.pool)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	behind, open := p.blocked[to]
@@ -319,9 +319,9 @@ func newRequestContext(parent context.Context) (*requestContext, func(why error)
 }
 
 // of returns the context for the request of a handler or of another caller.
-func (c *requestContext) of(handler bool) context.Context {
-	if handler {
-		return backend.ForHandler(c)
+func (c *requestContext) of(pool backend.Pool) context.Context {
+	if pool != "" {
+		return backend.ForHandler(c, pool)
 	}
 	return c
 }

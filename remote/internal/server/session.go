@@ -167,6 +167,10 @@ func (c *session) endForViolation(err error) {
 
 func (c *session) handle(kind byte, body []byte) error {
 	r := wire.NewReader(body)
+	var pool backend.Pool
+	if kind == protocol.FrameHandlerPublish || kind == protocol.FrameHandlerCall {
+		pool = backend.Pool(r.String())
+	}
 	switch kind {
 	case protocol.FrameCommand:
 		return c.command(body)
@@ -175,11 +179,11 @@ func (c *session) handle(kind byte, body []byte) error {
 			return err
 		}
 		if id := r.Uvarint(); r.Err() == nil {
-			return c.queuePublish(id, r.Rest(), kind == protocol.FrameHandlerPublish)
+			return c.queuePublish(id, r.Rest(), pool)
 		}
 	case protocol.FrameCall, protocol.FrameHandlerCall:
 		if id, name := r.Uvarint(), r.String(); r.Err() == nil {
-			return c.startCall(id, name, r.Rest(), kind == protocol.FrameHandlerCall)
+			return c.startCall(id, name, r.Rest(), pool)
 		}
 	case protocol.FrameCancel:
 		id, why := r.Uvarint(), context.Canceled
