@@ -200,7 +200,7 @@ func (b *Broker) SubmitBatch(ctx context.Context, ms []Message) ([]Submitted, er
 
 // PublishAtomic publishes ms in one transaction. The messages become durable and visible together, or not at all, even in a crash. Each
 // queue receives its messages in the order of ms. Unroutable messages are refused or dropped as by Publish. The call never waits for room
-// in a full queue, even with Block, and takes free room ahead of blocked publishes.
+// in a full queue, even with Block, and takes free room ahead of blocked publishes. Block says when a handler needs no room.
 //
 // If one message is refused, the error is an *AtomicError that identifies it and matches the cause: an *InvalidError, ErrUnroutable,
 // ErrNotFound, ErrNoExchange or ErrQueueFull. Other errors concern the whole call: an *InvalidError above MaxAtomicMessages or

@@ -19,8 +19,8 @@ import (
 // Close, the call that sends them fails with bourse.ErrPrecondition. Start says what is compared.
 //
 // Add, Flush and Close wait at a full queue with bourse.Block, and store jobs as its consumers make room. If ctx ends first, the error
-// matches both bourse.ErrQueueFull and ctx.Err(). As with Publish, a handler must not wait for room in its own queue. They do not wait
-// for a full message group, but fail with bourse.ErrGroupFull and can be called again.
+// matches both bourse.ErrQueueFull and ctx.Err(). They do not wait for a full message group, but fail with bourse.ErrGroupFull and can
+// be called again.
 //
 // With bourse.Block, a batch exceeds MaxBytes by at most one job. Batches that run at the same time can each fill the same free room.
 //

@@ -235,8 +235,8 @@ func Start(ctx context.Context, b *bourse.Broker, f Flow) (id string, err error)
 // being cancelled, or that d is a dead letter or a copy of the step.
 //
 // Added steps can add more. In a Batch their names cannot be numbers. With Continue, the death of the running step releases them too. Add
-// never waits at a full queue, but fails with bourse.ErrQueueFull. A full message group does not refuse it, since the running step may hold
-// the only slot of that group.
+// never waits at a full queue, but fails with bourse.ErrQueueFull, unless it needs no room (see bourse.Block). A full message group does
+// not refuse it, since the running step may hold the only slot of that group.
 func Add(ctx context.Context, b *bourse.Broker, d *bourse.Delivery, steps ...Step) error {
 	id, name, err := stepOf(d)
 	if err == nil && len(steps) > 0 {
