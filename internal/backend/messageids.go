@@ -3,9 +3,9 @@ package backend
 import (
 	"crypto/aes"
 	"crypto/cipher"
-	cryptorand "crypto/rand"
+	"crypto/rand"
+	"crypto/sha256"
 	"encoding/binary"
-	"math/rand/v2"
 	"slices"
 	"sync"
 
@@ -28,14 +28,13 @@ func (s *IDSource) Next() model.MessageID {
 		s.refill()
 	}
 	s.left -= model.GeneratedIDBytes
-	raw := s.buffer[s.left:]
-	return model.MessageID{Instance: binary.LittleEndian.Uint64(raw), Number: binary.LittleEndian.Uint64(raw[8:])}
+	return idOf(s.buffer[s.left:])
 }
 
 func (s *IDSource) refill() {
 	if s.stream == nil {
 		key := make([]byte, 16)
-		_, _ = cryptorand.Read(key)    // it never fails
+		_, _ = rand.Read(key)          // it never fails
 		block, _ := aes.NewCipher(key) // the size of the key is valid
 		s.stream = cipher.NewCTR(block, make([]byte, aes.BlockSize))
 	}
@@ -63,16 +62,18 @@ func NewMessageID() model.MessageID {
 	return id
 }
 
-// idsFrom returns the generator of the IDs in a client's transaction. Client and server must agree on it, so it never changes.
-func idsFrom(seed model.MessageID) *rand.ChaCha8 {
-	var key [32]byte
-	binary.LittleEndian.PutUint64(key[:], seed.Instance)
-	binary.LittleEndian.PutUint64(key[8:], seed.Number)
-	return rand.NewChaCha8(key)
+func idOf(random []byte) model.MessageID {
+	return model.MessageID{Instance: binary.LittleEndian.Uint64(random), Number: binary.LittleEndian.Uint64(random[8:])}
 }
 
-func nextID(g *rand.ChaCha8) model.MessageID {
-	return model.MessageID{Instance: g.Uint64(), Number: g.Uint64()}
+// idInTransaction returns the ID of message i in a client's transaction. Client and server must agree on the formula, so it never changes.
+func idInTransaction(seed model.MessageID, i int) model.MessageID {
+	var input [24]byte
+	binary.LittleEndian.PutUint64(input[:], seed.Instance)
+	binary.LittleEndian.PutUint64(input[8:], seed.Number)
+	binary.LittleEndian.PutUint64(input[16:], uint64(i))
+	sum := sha256.Sum256(input[:])
+	return idOf(sum[:])
 }
 
 // WithGeneratedIDs returns a copy of a client's transaction in which every message has an ID. seed comes from an IDSource, and is
@@ -81,11 +82,10 @@ func nextID(g *rand.ChaCha8) model.MessageID {
 // The shard of a message depends on its ID, and only that shard recognises a resend. So the client chooses the IDs. It sends them as text,
 // because a server of an earlier release would count on from first.
 func WithGeneratedIDs(ms []model.Message, seed model.MessageID) []model.Message {
-	g := idsFrom(seed)
 	ms = slices.Clone(ms)
 	for i := range ms {
-		if id := nextID(g); ms[i].ID == "" {
-			ms[i].ID = id.String()
+		if ms[i].ID == "" {
+			ms[i].ID = idInTransaction(seed, i).String()
 		}
 	}
 	return ms
@@ -96,12 +96,11 @@ func WithGeneratedIDs(ms []model.Message, seed model.MessageID) []model.Message 
 //
 // A client of an earlier release sends messages without an ID. They count on from first, as on a server that may have stored them already.
 func SplitGeneratedIDs(ms []model.Message, first model.MessageID) ([]model.Message, []model.MessageID) {
-	g := idsFrom(first)
 	ms = slices.Clone(ms)
 	ids := make([]model.MessageID, len(ms))
 	stamps := make([]model.Stamp, len(ms))
 	for i := range ms {
-		ids[i] = nextID(g)
+		ids[i] = idInTransaction(first, i)
 		switch ms[i].ID {
 		case "":
 			ids[i] = model.MessageID{Instance: first.Instance, Number: first.Number + uint64(i)}

@@ -18,7 +18,7 @@ func TestTheIDsOfAClientsTransaction(t *testing.T) {
 	// A server of an earlier release stores the IDs of sent.
 	sent := WithGeneratedIDs(ms, first)
 	require.Equal(t, []model.Message{{}, {ID: given}, {}}, ms, "the caller's messages")
-	want := []string{"d57adfce1327fa3d2d84f0d57eafc892", given, "035a28cbf4b3acca38a360a931a53058"}
+	want := []string{"e92b80d2ee5ab0f63d286728dc984945", given, "8e593fdee7021d9c6f6f5c9766fcc2be"}
 	require.Equal(t, want, []string{sent[0].ID, sent[1].ID, sent[2].ID})
 	got, ids := SplitGeneratedIDs(sent, first)
 	require.Equal(t, ms, got, "only the given ID counts as given")
