@@ -121,8 +121,8 @@ type Offsite struct {
 	Interval time.Duration
 	// Keep is how far back RestoreBucket can go. The default is 24 hours.
 	//
-	// A job that was acked or erased stays readable in the bucket for at least Keep. A full backup has whole log segments, so the job goes
-	// only Keep after the first full backup that follows the reuse of its segment. There is one on each day with changes.
+	// A job that is gone stays readable in the bucket until the next full backup is Keep old. There is one on each day with changes, and
+	// one soon after Broker.EraseJob.
 	Keep time.Duration
 }
 

@@ -125,3 +125,9 @@ func (n *Node) Degraded() error { return n.space.Degraded() }
 func (n *Node) Compact(ctx context.Context) error {
 	return n.unlessFailed(func() error { return n.compaction.Compact(ctx) })
 }
+
+// Scrub calls prepare, and then removes all commands that no queue refers to from this node's directory. It does neither if its last
+// success was for the same erasure. Only brokers call it, after EraseJob.
+func (n *Node) Scrub(ctx context.Context, erasure uint64, prepare func() error) error {
+	return n.unlessFailed(func() error { return n.compaction.Scrub(ctx, erasure, prepare) })
+}

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -300,7 +301,11 @@ func (a *app) work(rng *rand.Rand, steps int) error {
 			}
 		}
 		if rng.Intn(60) == 0 {
-			if err := a.room(a.log.Shrink(func() error { return a.writeCheckpoint(salt) })); err != nil {
+			shrink := a.log.Shrink
+			if i%2 == 0 {
+				shrink = func(checkpoint func() error) error { return a.log.Scrub(context.Background(), checkpoint) }
+			}
+			if err := a.room(shrink(func() error { return a.writeCheckpoint(salt) })); err != nil {
 				return err
 			}
 		}

@@ -258,6 +258,30 @@ func (a *appender) rotateLocked(size int) error {
 	return nil
 }
 
+// rotateEarly ends the current segment, however much room it has. again means that the new segment or a spare has a reused file.
+func (a *appender) rotateEarly() (again bool, _ error) {
+	a.state.Lock()
+	defer a.state.Unlock()
+	for {
+		if err := a.admitLocked(true); err != nil {
+			return false, err
+		}
+		if a.spares.countLocked() > 1 {
+			break
+		}
+		a.preallocate.send()
+		if err := a.disk.fullLocked(); err != nil {
+			return false, err
+		}
+		a.state.awaitRoomLocked()
+	}
+	if err := a.rotateLocked(0); err != nil {
+		return false, err
+	}
+	a.appendMarkerLocked() // A batch must not end with an end record, since replay could not start at its mark.
+	return a.current.reused || a.spares.hasReusedLocked(), nil
+}
+
 // endSegmentLocked appends the end record of the current segment. Every chunk keeps room for one.
 func (a *appender) endSegmentLocked(next uint32) {
 	c := a.chunk

@@ -57,7 +57,7 @@ func (p *Pinned) Unpin() {
 // bytes both times. Appends and checkpoints continue during the backup.
 //
 // Each segment is read into memory and verified before it is written. If state refers to a corrupt record, Backup stops with a
-// *CorruptError, and Restore rejects the partial output.
+// *CorruptError, and Restore rejects the partial output. The backup has zeros in place of the records without references.
 func (p *Pinned) Backup(state io.WriterTo, out io.Writer) error {
 	if len(p.segments) != len(p.live)+1 {
 		return p.log.dir.corrupt(p.start.segment, int64(p.start.offset), "all segments of the backup", "a missing segment")
@@ -87,6 +87,11 @@ func (p *Pinned) Backup(state io.WriterTo, out io.Writer) error {
 		}
 		if err := p.verify(s.number, content); err != nil {
 			return err
+		}
+		if p.blank(s.number, content) { // The search for the next valid record may have passed over a live one.
+			if err := p.verify(s.number, content); err != nil {
+				return err
+			}
 		}
 		if i == len(p.live) {
 			h, bad := decodeSegmentHeader(content)

@@ -220,7 +220,8 @@ func (d *directory) removeTemporaryFiles(names []string) error {
 		stem, ok := strings.CutSuffix(n, tempSuffix)
 		_, checkpoint := parseNumberedName(stem, checkpointSuffix)
 		_, segment := parseNumberedName(stem, segmentSuffix)
-		if ok && (checkpoint || segment || slices.Contains([]string{formatName, reserveName, labelName, noteName, clockName}, stem)) {
+		small := slices.Contains([]string{formatName, reserveName, labelName, noteName, clockName, scrubNoteName}, stem)
+		if ok && (checkpoint || segment || small) {
 			if err := d.Remove(d.join(n)); err != nil {
 				return err
 			}
@@ -252,7 +253,7 @@ func (d *directory) segmentFile(number uint32) *segmentFile {
 // openSegment opens a segment file and reads its header.
 func (d *directory) openSegment(number uint32) (*segment, error) {
 	f := d.segmentFile(number)
-	s := &segment{number: number, file: f, grown: true}
+	s := &segment{number: number, file: f, grown: true, reused: true}
 	b := make([]byte, headerBytes)
 	n, err := f.ReadAt(b, 0)
 	if err == nil || errors.Is(err, io.EOF) {

@@ -36,6 +36,7 @@
 //	LABEL                   the owner's description of this directory, if it has set one; not in backups
 //	BACKUP                  after a restore, until the owner has called ClearRestored
 //	BUCKET                  how the log relates to its copy in a bucket, if it has one; not in backups
+//	SCRUBBED                the owner's record of its last Scrub, if it has set one; not in backups
 //	reserve                 disk space set aside for recovering from a full disk
 //	0000000000000012.log    segments; some are preallocated and empty
 //	0000000000004711.ckpt   the checkpoint up to that sequence number
@@ -68,7 +69,7 @@
 // each, and the checkpoint stores the current location of moved records.
 //
 // Shrink also compacts segments that are only one-eighth garbage. The compactor goroutine does this copying too, while the caller writes
-// the checkpoints that free the segments.
+// the checkpoints that free the segments. Scrub does the same for every segment with any dead record, and deletes the old files.
 //
 // If a large record leaves the end of a segment unused, the file is truncated once the next segment has begun. Copying could not reclaim
 // that space.

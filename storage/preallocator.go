@@ -37,7 +37,10 @@ type preallocator struct {
 	wakeup       signal
 	soon         func(again func()) // Options.Soon; may be nil
 
+	discards chan chan struct{} // sent by discardFree, received by run, never closed; unbuffered
+
 	retryScheduled atomic.Bool
+	noReuse        atomic.Bool // Log.Scrub is running, so each spare gets a new file
 
 	// Owned by the preallocator's goroutine.
 	watermark watermark
@@ -62,15 +65,43 @@ func (p *preallocator) run() {
 		select {
 		case <-p.background.stopped():
 			return
+		case done := <-p.discards:
+			p.removeFree(done)
 		case <-p.wakeup:
 		}
 		for p.pacedStep() {
-			if p.background.isStopped() {
+			select {
+			case <-p.background.stopped():
 				return
+			case done := <-p.discards:
+				p.removeFree(done)
+			default:
 			}
 		}
 		p.scheduleRetry()
 	}
+}
+
+// discardFree returns when the preallocator's goroutine has removed all free files.
+func (p *preallocator) discardFree() error {
+	done := make(chan struct{})
+	select {
+	case p.discards <- done:
+		<-done
+		return nil
+	case <-p.background.stopped():
+		return ErrClosed
+	}
+}
+
+func (p *preallocator) removeFree(done chan<- struct{}) {
+	defer close(done)
+	p.gauge.beginChange()
+	defer p.gauge.endChange()
+	p.state.Lock()
+	free := p.spares.trimFreeLocked(0)
+	p.state.Unlock()
+	p.dir.removeSegments(free...)
 }
 
 // scheduleRetry polls during a shortage, because nothing reports that another program has freed space or descriptors. Rejections are not
@@ -172,6 +203,10 @@ func (p *preallocator) step() bool {
 	number := p.spares.newNumberLocked()
 	old := p.spares.takeFreeLocked()
 	p.state.Unlock()
+	if old != nil && p.noReuse.Load() {
+		p.dir.removeSegments(old)
+		old = nil
+	}
 	return p.addSpare(number, old)
 }
 
@@ -448,7 +483,7 @@ func (p *preallocator) reuse(number uint32, old *segment) (*segment, error) {
 	}
 	// A late reader may still use old. It gets an error from the closed file, and looks the record up again.
 	old.file.Close()
-	s := &segment{number: old.number, file: p.dir.segmentFile(old.number), size: size}
+	s := &segment{number: old.number, file: p.dir.segmentFile(old.number), size: size, reused: true}
 	err := p.dir.Rename(p.dir.segmentPath(s.number), p.dir.segmentPath(number))
 	if err != nil && !isFull(err) {
 		p.dir.removeSegments(s)

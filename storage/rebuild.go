@@ -42,7 +42,7 @@ func (d *lockedDir) Clear() error {
 	if err := d.dir.removeDurably(formatName); err != nil {
 		return err
 	}
-	others := []string{reserveName, labelName, clockName, noteName, repairedName, backupName}
+	others := []string{reserveName, labelName, clockName, scrubNoteName, noteName, repairedName, backupName}
 	for _, name := range names {
 		if stem := strings.TrimSuffix(name, tempSuffix); isLogData(stem) || slices.Contains(others, stem) {
 			if err := d.dir.Remove(d.dir.join(name)); err != nil {

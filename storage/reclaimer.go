@@ -27,6 +27,7 @@ type reclaimer struct {
 	checkpointSize *checkpointSize
 	preallocate    signal
 	compact        signal
+	unpinned       signal // received by Log.Scrub
 
 	lastUsage usage // the last measurement of afterBatch; owned by the committer's goroutine
 
@@ -191,6 +192,7 @@ func (r *reclaimer) markIdle(cause int32) bool {
 
 // afterUnpin checks whether a checkpoint is due now that a backup has released its segments.
 func (r *reclaimer) afterUnpin() {
+	r.unpinned.send()
 	r.refs.noteSegmentEmptied()
 	u, _ := r.measure()
 	r.requestCheckpointIfDue(u)

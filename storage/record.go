@@ -46,7 +46,8 @@ const (
 	// bytes of zero, and the first sequence there (8 bytes). Every segment but the newest has one.
 	kindEnd kind = 2
 	// kindCopy is a copy of an earlier record. Its payload is the home position of that record (8 bytes), at which the record was first
-	// written, and then the record's payload. It is valid once a later kindMove names it.
+	// written, and then the record's payload. It is valid once a later kindMove names it. In a backup, one with a payload of zeros
+	// takes the place of each record without references.
 	kindCopy kind = 3
 	// kindMove states the new locations of records. Its payload is a list of pairs: the home position of a record and the position of its
 	// copy (8 bytes each). A pair of zeros moves nothing.

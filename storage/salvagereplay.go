@@ -68,7 +68,7 @@ func (r *recovery) salvageSegment(s *segment, from uint32, t *tail, fn func([]Co
 	b := make([]byte, max(s.size-int64(from), 0))
 	readOrZero(s.file, b, int64(from))
 	var batch []Committed
-	i, changed := 0, false
+	i, changed, hasBlank := 0, false, false
 	defer func() {
 		if changed && err == nil {
 			err = r.salvager.replaceSegment(s, from, b)
@@ -119,7 +119,14 @@ func (r *recovery) salvageSegment(s *segment, from uint32, t *tail, fn func([]Co
 			t.seq = max(t.seq+1, rec.first)
 			return nil, nil
 		}
-		if rec.kind == kindCopy && r.isStrayCopy(&rec) {
+		if rec.isBlank() && !hasBlank { // As with the copies of a segment that is gone, one gap stands for all that is missing among them.
+			if err := flush(); err != nil {
+				return nil, err
+			}
+			r.salvager.report(Damage{File: r.dir.segmentPath(s.number), Offset: int64(from) + int64(i), Records: 1})
+			hasBlank = true
+		}
+		if rec.kind == kindCopy && !rec.isBlank() && r.isStrayCopy(&rec) {
 			becomeOriginal(b[i:], s.number, from+uint32(i), &rec)
 			changed = true
 		}

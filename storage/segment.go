@@ -15,6 +15,7 @@ type segment struct {
 	file   *segmentFile
 	size   int64 // the size as allocated, or as found by Open
 	grown  bool  // the size may not be durable yet; cleared by the writer
+	reused bool  // the file may have had other records before; fixed
 
 	truncated  atomic.Int64          // bytes cut from the end when the next segment began, or to release a free file
 	live       atomic.Int64          // the number of records with references
@@ -22,6 +23,7 @@ type segment struct {
 	copies     []Position            // the home positions of records that were copied here; guarded by refCounts.mu
 	unreadable atomic.Pointer[error] // set if the compactor could not read a record; the segment is then not compacted
 	pins       int                   // the number of backups that are reading the segment; guarded by segmentTable.mu
+	payloads   int64                 // the result of countPayloads, or 0 if it is unknown; owned by Log.Scrub
 
 	// Set during recovery, and fixed afterwards.
 	hasHeader    bool   // the file has a header with the segment's own number

@@ -107,6 +107,26 @@ func (t *segmentTable) unpin(pinned []*segment) {
 	}
 }
 
+// hasReader reports whether a backup or a follower keeps s from being freed.
+func (t *segmentTable) hasReader(s *segment) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return s.pins > 0 || t.held.contain(s.number)
+}
+
+// finished returns the finished segments in ascending order.
+func (t *segmentTable) finished() (list []*segment) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for number, s := range t.all {
+		if t.isFinished(number) {
+			list = append(list, s)
+		}
+	}
+	slices.SortFunc(list, func(a, b *segment) int { return cmp.Compare(a.number, b.number) })
+	return list
+}
+
 // usage sums up the segments. Only live counts segments that are not finished yet.
 type usage struct {
 	live         int64    // bytes of records with references

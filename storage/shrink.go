@@ -9,28 +9,34 @@ const shrinkShare = 8
 
 // shrinkRequest asks the compactor's goroutine to evacuate segments.
 type shrinkRequest struct {
-	list []*segment    // the remaining segments; the compactor removes those that it has finished
-	err  error         // why the compactor stopped early; nil if it stopped for a checkpoint
-	done chan struct{} // closed by the compactor when list and err are set
+	rotate bool          // call leaveOldFiles instead
+	list   []*segment    // the remaining segments; the compactor removes those that it has finished
+	err    error         // why the compactor stopped early; nil if it stopped for a checkpoint
+	done   chan struct{} // closed by the compactor when list and err are set
 }
 
-// shrink evacuates all segments with enough garbage, and calls checkpoint in between and at the end. It runs on the goroutine of the
-// caller of Log.Shrink.
-func (c *compactor) shrink(checkpoint func() error) error {
-	request := shrinkRequest{list: c.segments.withGarbage(shrinkShare)}
+// submit waits until the compactor's goroutine has served a request, and returns its error.
+func (c *compactor) submit(request *shrinkRequest) error {
+	request.err = nil
+	request.done = make(chan struct{})
+	select {
+	case c.shrinks <- request:
+		<-request.done
+		return request.err
+	case <-c.background.stopped():
+		return ErrClosed
+	}
+}
+
+// shrink evacuates segments, and calls checkpoint in between and at the end. It runs on the goroutine of the caller of Log.Shrink or
+// Log.Scrub.
+func (c *compactor) shrink(list []*segment, checkpoint func() error) error {
+	request := shrinkRequest{list: list}
 	for {
 		moved := c.moved.Load()
-		request.err = nil
-		request.done = make(chan struct{})
-		select {
-		case c.shrinks <- &request:
-			<-request.done
-		case <-c.background.stopped():
-			return ErrClosed
-		}
 		// On a full disk, a checkpoint may make room for more copies, provided that this round has moved anything.
-		if request.err != nil && (!isFull(request.err) || c.moved.Load() == moved) {
-			return request.err
+		if err := c.submit(&request); err != nil && (!isFull(err) || c.moved.Load() == moved) {
+			return err
 		}
 		if err := checkpoint(); err != nil {
 			return err
@@ -44,6 +50,10 @@ func (c *compactor) shrink(checkpoint func() error) error {
 // serveShrink evacuates segments until none is left or a checkpoint is due. It runs on the compactor's goroutine.
 func (c *compactor) serveShrink(request *shrinkRequest) {
 	defer close(request.done)
+	if request.rotate {
+		request.err = c.leaveOldFiles()
+		return
+	}
 	for ; len(request.list) > 0; request.list = request.list[1:] {
 		if u, _ := c.reclaimer.measure(); c.reclaimer.awaitsCheckpoint(u) {
 			return

@@ -35,6 +35,10 @@ func (p *sparePool) bytesLocked() (bytes int64) {
 	return bytes
 }
 
+func (p *sparePool) hasReusedLocked() bool {
+	return slices.ContainsFunc(p.spares, func(s *segment) bool { return s.reused })
+}
+
 // firstLocked returns the spare that will be used next. There must be one.
 func (p *sparePool) firstLocked() *segment { return p.spares[0] }
 

@@ -120,7 +120,7 @@ func newLog(dir string, opts Options) *Log {
 	}
 	l.reclaimer = reclaimer{
 		size: size, wantedSpares: opts.Spare, dir: &l.dir, state: &l.state, disk: &l.disk, spares: &l.spares,
-		segments: &l.segments, refs: &l.refs, appender: &l.appender, checkpointSize: &l.checkpointSize,
+		segments: &l.segments, refs: &l.refs, appender: &l.appender, checkpointSize: &l.checkpointSize, unpinned: newSignal(),
 		preallocate: preallocate, compact: compact,
 	}
 	l.committer = committer{
@@ -135,7 +135,8 @@ func newLog(dir string, opts Options) *Log {
 		size: size, wantedSpares: opts.Spare, soon: opts.Soon, logger: opts.Logger, dir: &l.dir, state: &l.state, disk: &l.disk,
 		spares: &l.spares, reserve: &l.reserve, reclaimer: &l.reclaimer, gauge: &l.gauge,
 		background: &l.background, wakeup: preallocate, appender: &l.appender, pacer: newPacer(&l.background),
-		filler: zeroFiller{reserve: &l.reserve, syncer: &l.syncer, writer: &l.writer},
+		discards: make(chan chan struct{}),
+		filler:   zeroFiller{reserve: &l.reserve, syncer: &l.syncer, writer: &l.writer},
 		watermark: watermark{
 			minFree: opts.MinFree, size: size, logger: opts.Logger, dir: &l.dir, state: &l.state, disk: &l.disk,
 			checkpointSize: &l.checkpointSize,
@@ -341,7 +342,7 @@ func (l *Log) Shrink(checkpoint func() error) error {
 	if !l.state.isRunning() {
 		return errOrder
 	}
-	if err := l.compactor.shrink(checkpoint); err != nil {
+	if err := l.compactor.shrink(l.segments.withGarbage(shrinkShare), checkpoint); err != nil {
 		return err
 	}
 	l.state.markShrunk()

@@ -2,6 +2,8 @@ package cli
 
 import (
 	"errors"
+	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 )
@@ -13,7 +15,8 @@ var eraseCommand = Command{
 	Flags: []Flag{{Name: "all", Default: false, Usage: "instead of ID: the history of all jobs of the queue"}},
 	More: `A finished job is forgotten with its arguments. A job that is still in a queue, or is a dead letter, only loses its
 attempts; to be rid of it, cancel it first. For -all, dead letters belong to their dead-letter queue. Queue.Status keeps
-outcomes and results. The bytes stay in the log's files until their space is reused, and in earlier backups.
+outcomes and results. No later backup has the bytes. They leave a stopped directory at once, and a running one
+after about a minute.
 `,
 	target: targetAPI,
 	run:    erase,
@@ -40,10 +43,20 @@ func erase(c *call) error {
 		_, err := api.queue(queue)
 		return true, err
 	}
-	return c.changing(check, func(api *apiClient) error {
+	stopped := false
+	err := c.changing(check, func(api *apiClient) error {
 		if err := api.call(http.MethodDelete, path, query, nil, nil); err != nil {
 			return withRecordsAdvice(err)
 		}
+		stopped = api.offline
 		return c.report(erased, "the history of %s is erased", quoteName(c.args[len(c.args)-1]))
 	})
+	if err != nil || !stopped {
+		return err
+	}
+	// The broker has closed before it would have removed the bytes by itself.
+	if _, err := compact(c.ctx, c.dir, io.Discard); err != nil {
+		return fmt.Errorf("the bytes stay in the directory until the next start: %w", err)
+	}
+	return nil
 }

@@ -3,6 +3,7 @@ package cli
 // Goal: the CLI finds, shows and erases the records of jobs wherever the broker is, and loses no large value.
 
 import (
+	"bytes"
 	"context"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/durable"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -51,6 +53,11 @@ func TestJobRecords(t *testing.T) {
 		p.fails("not found", "jobs", "good")
 		require.Equal(t, []any{"bad", "other"}, found())
 		p.ok("erase", "work", "-all")
+		if p.b == nil {
+			for name, content := range brokertest.ReadFiles(t, p.dir) {
+				require.False(t, bytes.Contains(content, []byte(`{"Customer":420}`)), name)
+			}
+		}
 		require.Equal(t, []any{"bad"}, found())
 	})
 }

@@ -13,7 +13,12 @@ func (b *Broker) Backup(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	began := b.Clock.Shown()
-	err := b.maintain(func() error { return b.Mode.Backup(ctx, w) })
+	err := b.maintain(func() error {
+		if b.Mode.Alone() { // its backup has all that the log still keeps, and not only what the queues refer to
+			b.Replicas.First.LongCommands.FinishFrees(ctx)
+		}
+		return b.Mode.Backup(ctx, w)
+	})
 	if err == nil {
 		b.lastBackup.Store(&began)
 	}
@@ -24,11 +29,12 @@ func (b *Broker) Backup(ctx context.Context, w io.Writer) error {
 }
 
 func (b *Broker) Compact(ctx context.Context) error {
+	scrubbing := b.maintain(func() error { return b.scrubber.scrub(b.Guard.Shield(ctx)) })
 	err := b.compact(ctx)
 	if b.eraseCorruptHistory(ctx, err) {
 		return b.compact(ctx)
 	}
-	return err
+	return cmp.Or(err, scrubbing)
 }
 
 func (b *Broker) compact(ctx context.Context) error {

@@ -47,6 +47,7 @@ type Broker struct {
 	deadLetters deadLetterLog
 	memoryAlarm *memoryAlarm
 	histories   *historyKeeper
+	scrubber    *scrubber
 	unregister  func() // stops following the clock
 
 	hasAMQP       atomic.Bool   // engine.FeatureAMQP is known to have started, so that a publish need not ask
@@ -116,6 +117,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
 	b.Process = thisProcess
 	b.History.Check = make(chan struct{}, 1)
 	b.History.EraseAll = make(chan chan struct{})
+	b.Erasures.Changed = make(chan struct{}, 1)
 	if err := b.Replicas.Start(ctx); err != nil {
 		return nil, err
 	}
@@ -123,6 +125,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
 	b.flowRelay.start()
 	b.memoryAlarm = startMemoryAlarm(b)
 	b.histories = startHistoryKeeper(b)
+	b.scrubber = startScrubber(b)
 	b.scheduler.wait.start(b.scheduler)
 	go b.forwarder.Run(b.forwarder.order.take) // Close stops it and waits
 	go b.scheduler.Run(b.scheduler.runDue)     // likewise
@@ -179,6 +182,7 @@ func (b *Broker) stop() error {
 	b.early.drain()
 	b.memoryAlarm.stop()
 	b.histories.stop()
+	b.scrubber.stop()
 	b.Replicas.Stop()
 	b.forwarder.Stop()
 	b.scheduler.Stop()

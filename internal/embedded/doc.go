@@ -16,9 +16,9 @@
 //
 // # Goroutines and locks
 //
-// Calls run on the caller's goroutine. The forwarder, the scheduler, memoryAlarm and historyKeeper each have one goroutine, and the
-// flowRelay has a worker for each outbox that it serves. Close stops them all. The Done method of a proposal runs on a goroutine of the log
-// and must not block, so a publication that has to be routed again continues on a goroutine of its own.
+// Calls run on the caller's goroutine. The forwarder, the scheduler, the scrubber, memoryAlarm and historyKeeper each have one goroutine,
+// and the flowRelay has a worker for each outbox that it serves. Close stops them all. The Done method of a proposal runs on a goroutine of
+// the log and must not block, so a publication that has to be routed again continues on a goroutine of its own.
 //
 // autoBatch.mu and publication.mu are taken before the locks of a log, and earlyPublish.mu before earlyBacklog.mu. All other locks of this
 // package are leaves.
@@ -58,6 +58,7 @@
 //   - signal.go: signals for durable jobs
 //   - jobstatus.go, jobsfinished.go: the status of a message ID; the finished jobs of a queue
 //   - jobrecords.go, historykeeper.go: searching and erasing the records of jobs; trimming histories when disk or memory is short
+//   - scrubber.go: removing the bytes of erased jobs from the files
 //   - deadletterforwarder.go, deadlettermove.go: moving dead letters to their targets; one attempt at that
 //   - deadletterreplay.go: moving them back
 //   - fulltargets.go: the dead letters, and the due messages of delayed exchanges, that wait for a full queue

@@ -83,6 +83,10 @@ func (b *Broker) EraseHistory(ctx context.Context, e backend.Erasure) error {
 	if err := b.Mode.Need(ctx, engine.FeatureTaggedState, "Queue.History"); err != nil {
 		return err
 	}
+	// The first note covers a crash after the erasure, and the second a scrub that has begun before it.
+	if err := b.noteErasure(ctx); err != nil {
+		return err
+	}
 	for _, q := range all {
 		c := machine.HistoryChange{Queue: q.def.ID, Op: machine.EraseHistory}
 		if e.QueueID != 0 {
@@ -95,7 +99,16 @@ func (b *Broker) EraseHistory(ctx context.Context, e backend.Erasure) error {
 			return err
 		}
 	}
-	return nil
+	return b.noteErasure(ctx)
+}
+
+// noteErasure makes the scrubber of every node run.
+func (b *Broker) noteErasure(ctx context.Context) error {
+	if _, scrubs := b.engine.(scrubbingEngine); !scrubs {
+		return nil
+	}
+	_, err := b.Replicas.First.Log.Call(ctx, commandlog.LazilyEvenIfFull, machine.AppendErasureNote)
+	return err
 }
 
 func (b *Broker) NeedLargeValues(ctx context.Context) error {

@@ -11,6 +11,7 @@
 //   - unsynced.go: the commands that are applied and wait for their fsync
 //   - checkpoint.go, checkpointformat.go: when checkpoints are written, and their format
 //   - backup.go: capturing the state for a backup or a compaction
+//   - scrub.go: removing erased jobs from the directory and the bucket
 //   - restored.go: the first start of a restored directory
 //   - offsite.go: where the backup to a bucket joins the opening and the closing
 //   - identity.go: the identity of a directory, and the record of its runs

@@ -19,6 +19,7 @@ import (
 type Engine struct {
 	store           *storage.Log // fixed after Open, as are all fields above mu
 	log             *slog.Logger
+	clock           *clock.Keeper
 	checkpointBytes int64                // minimum bytes of log between checkpoints
 	low             storage.LowDiskError // the template for that error, with the directory and the minimum
 

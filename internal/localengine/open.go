@@ -166,7 +166,7 @@ func Open(ctx context.Context, dir string, opts Options) (*Engine, error) {
 	e := &Engine{
 		log: opts.Logger, checkpointBytes: opts.CheckpointBytes, replicas: make(map[uint64]*Log),
 		low:     storage.LowDiskError{Dir: dir, MinFree: opts.MinFreeDisk},
-		yielder: clock.NewYielder(), inMemory: inMemory,
+		yielder: clock.NewYielder(), inMemory: inMemory, clock: clock.New(opts.Clock, nil),
 	}
 	writer := clock.NewYielder()
 	settings := storage.Options{

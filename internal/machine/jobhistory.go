@@ -304,6 +304,15 @@ func (c HistoryChange) AppendTo(dst []byte, at model.Instant) []byte {
 	return wire.AppendString(wire.AppendUvarint(wire.AppendUvarint(dst, c.Number), c.Serial), c.Name)
 }
 
+// AppendErasureNote appends the command that advances LastErasure. It names no queue, so earlier releases ignore it.
+func AppendErasureNote(dst []byte, at model.Instant) []byte {
+	return HistoryChange{Op: EraseJob}.AppendTo(dst, at)
+}
+
+// LastErasure returns when a user has last erased history in any Raft group, or 0. Only the first machine knows that. Each erasure has a
+// later time than the one before.
+func (m *Machine) LastErasure() model.Instant { return m.lastErasure }
+
 // changeHistory carries out a CmdHistory. r is behind the header.
 func (m *Machine) changeHistory(r *wire.Reader, out []Effect) (uint64, []Effect) {
 	c := HistoryChange{Queue: model.QueueID(r.Uvarint()), Op: HistoryOp(r.Byte()), Number: r.Uvarint(), Serial: r.Uvarint()}
@@ -312,6 +321,9 @@ func (m *Machine) changeHistory(r *wire.Reader, out []Effect) (uint64, []Effect)
 		r.Fail()
 	}
 	mustDecode(model.CmdHistory, r.Done())
+	if c == (HistoryChange{Op: EraseJob}) && m.rules.notesErasures() {
+		m.lastErasure = max(m.Now, m.lastErasure+1)
+	}
 	q := m.queue(c.Queue)
 	if q == nil {
 		return AnswerGone, out

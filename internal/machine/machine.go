@@ -34,7 +34,8 @@ type Machine struct {
 	receipts      receipts
 	senders       dedup.Senders
 	sawAMQP       amqpFlag
-	groupsPerNode bool // see GroupsPerNode
+	groupsPerNode bool          // see GroupsPerNode
+	lastErasure   model.Instant // see LastErasure
 	agenda        agenda
 	Queues        map[model.QueueID]*Queue // for lookup only, never walked
 	last          *Queue                   // the queue found last, or nil; the next command is often for the same queue

@@ -84,6 +84,7 @@ const (
 	//   - A replayed or retried job makes its queue evict nothing (maxlength.go, flowrecovery.go).
 	//   - A step that is lost cancels only the steps that depend on it, if its flow waits for replays (flowgraph/dependents.go).
 	//   - A signal that repeats the last value while a saved job waits again has an answer of its own (flowrecovery.go).
+	//   - The first machine keeps the time of the last erasure (jobhistory.go).
 	//   - The publish of a handler may exceed the limits of a queue with Block (maxlength.go, transaction.go).
 	RulesSafeDefaults
 
@@ -293,6 +294,9 @@ func (r Rules) sparesRepaired() bool { return r >= RulesOutages }
 
 // storesRedeliveries reports whether the count of redeliveries is part of the state.
 func (r Rules) storesRedeliveries() bool { return r >= RulesOutages }
+
+// notesErasures reports whether the machine keeps LastErasure.
+func (r Rules) notesErasures() bool { return r >= RulesSafeDefaults }
 
 // startsGroupsPerNode reports whether a cluster that has no queue yet gets one Raft group for each node.
 func (r Rules) startsGroupsPerNode() bool { return r >= RulesOutages }

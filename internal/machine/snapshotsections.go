@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine/ledger"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -141,6 +142,7 @@ const (
 	scheduleControlsSection = 3
 	leftSessionsSection     = 4
 	groupsPerNodeSection    = 5 // it has no content, see Machine.GroupsPerNode
+	lastErasureSection      = 6
 )
 
 func (m *Machine) appendMachineSections(dst []byte) []byte {
@@ -158,6 +160,9 @@ func (m *Machine) appendMachineSections(dst []byte) []byte {
 	}
 	if m.groupsPerNode {
 		dst = append(dst, groupsPerNodeSection)
+	}
+	if m.lastErasure != 0 {
+		dst = wire.AppendUvarint(append(dst, lastErasureSection), uint64(m.lastErasure))
 	}
 	return append(dst, 0)
 }
@@ -184,5 +189,12 @@ func (m *Machine) decodeMachineSections(r *wire.Reader) error {
 		m.groupsPerNode = true
 		tag = r.Byte()
 	}
-	return endSections(r, tag, groupsPerNodeSection)
+	if tag == lastErasureSection {
+		m.lastErasure = model.Instant(r.Uvarint())
+		if m.lastErasure <= 0 {
+			r.Fail()
+		}
+		tag = r.Byte()
+	}
+	return endSections(r, tag, lastErasureSection)
 }

@@ -98,7 +98,7 @@ func (u *Uploader) afterBase() {
 
 // nextBase returns when the next base is due on the broker's clock, or the zero time.
 func (u *Uploader) nextBase() (at time.Time) {
-	b, head := &u.bases, u.links.head
+	b, head, erased := &u.bases, u.links.head, u.erasure.Load()
 	switch {
 	case b.running != nil || b.ready != nil:
 		return at
@@ -108,6 +108,8 @@ func (u *Uploader) nextBase() (at time.Time) {
 		at = time.Unix(0, 0)
 	case head.Base.Time.After(u.now().Add(maxClockSkew)): // A wrong clock would otherwise put off the daily base and retention.
 		at = time.Unix(0, 0)
+	case erased != nil && head.Base.Mark.Next <= erased.sequence: // Many erasures share one base.
+		at = head.Base.Time.Add(min(u.opts.Keep/retentionSteps, baseEvery))
 	case head.Weight > 0:
 		at = head.Base.Time.Add(baseEvery)
 	default:

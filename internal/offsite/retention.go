@@ -29,6 +29,20 @@ type retention struct {
 	problem  problem
 }
 
+// erasure says that the owner has erased data which the log had before a sequence number. The next base lacks that data, so retention
+// deletes the last copy when that base is Keep old.
+type erasure struct {
+	sequence uint64
+	time     time.Time // on the broker's clock
+}
+
+// NoteErasure asks for a base after that sequence number, and for the deletion of all earlier objects as soon as Keep allows. Each run must
+// be told of the last erasure.
+func (u *Uploader) NoteErasure(sequence uint64, at time.Time) {
+	u.erasure.Store(&erasure{sequence: sequence, time: at.Round(0)})
+	chans.Notify(u.wake)
+}
+
 // wait waits for the goroutine, whose context has ended.
 func (r *retention) wait() {
 	if r.done != nil {
@@ -42,10 +56,11 @@ func (r *retention) isRunning() bool {
 }
 
 // nextRetention returns when retention is due on the broker's clock, or the zero time. It is due after each base, and once more when the
-// last base has reached the age Keep, so that an idle broker does not keep erased jobs.
+// last base has reached the age Keep, so that an idle broker does not keep acked jobs. After an erasure it runs at every step, since later
+// bases would otherwise put it off.
 func (u *Uploader) nextRetention() (at time.Time) {
 	r, b := &u.prune, &u.links.head.Base
-	expiry := b.Time.Add(u.opts.Keep)
+	expiry, step, erased := b.Time.Add(u.opts.Keep), u.opts.Keep/retentionSteps, u.erasure.Load()
 	switch {
 	case r.isRunning():
 		return at
@@ -54,11 +69,11 @@ func (u *Uploader) nextRetention() (at time.Time) {
 	case r.problem.get() != "":
 		return r.began.Add(time.Minute)
 	case r.failedAt != 0:
-		return r.began.Add(max(u.opts.Keep/retentionSteps, time.Minute))
+		return r.began.Add(max(step, time.Minute))
 	case r.floor.Load() >= b.First || !r.began.Before(expiry):
 		return at
-	case r.began.Before(b.Time):
-		return r.began.Add(u.opts.Keep / retentionSteps)
+	case r.began.Before(b.Time), erased != nil && r.began.Before(erased.time.Add(u.opts.Keep+2*step)):
+		return r.began.Add(step)
 	}
 	return expiry
 }

@@ -42,7 +42,8 @@ type Uploader struct {
 	done     chan struct{} // closed when the goroutine has ended
 	hurried  atomic.Bool
 	closing  atomic.Bool
-	stored   atomic.Uint64 // the number of the last link of this run; 0 until it is opened
+	stored   atomic.Uint64           // the number of the last link of this run; 0 until it is opened
+	erasure  atomic.Pointer[erasure] // the last one; nil if there was none
 	status   status
 	checks   checks
 

@@ -45,6 +45,7 @@ type Env struct {
 	Closing atomic.Bool                       // Close has begun
 
 	History  History
+	Erasures Erasures
 	Suspects suspect.Gate // of the consumers of this process; not fixed
 
 	Lookahead atomic.Bool // the broker is known to have engine.FeatureLookahead, which never ends

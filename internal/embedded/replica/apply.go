@@ -50,6 +50,7 @@ func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	if r.env.History.Exists() {
 		r.memory.countCommands(entries)
 	}
+	r.env.Erasures.Follow(m.LastErasure())
 	r.LongCommands.appliedLocked()
 	r.Leader.appliedLocked(entries)
 	r.Backpressure.admitAllLocked()

@@ -36,6 +36,7 @@ func (r *Replica) Restore(bodies engine.Bodies, from io.Reader) error {
 	r.State.CopyClockLocked()
 	r.memory.releaseLocked()
 	r.memory.measureLocked(m)
+	r.env.Erasures.Follow(m.LastErasure())
 	r.Queues.reportEndingLocked()
 	if m.Role.Declares() {
 		r.env.On.TopologyChanged(m.Topology)

@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse/internal/offsite"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/buckettest"
+	"github.com/boursemq/bourse/internal/test/jobtest"
 )
 
 func TestEveryTimeWithinKeepRestores(t *testing.T) {
@@ -58,6 +59,62 @@ func TestEveryTimeWithinKeepRestores(t *testing.T) {
 }
 
 func TestErasedJobLeavesTheBucket(t *testing.T) {
+	const keep = 6 * time.Hour
+	for name, after := range map[string]func(h *host){
+		"idle": func(*host) {},
+		"closed": func(h *host) {
+			h.stop()
+			h.start()
+		},
+		"restarted before the base": func(h *host) {
+			elapse(2 * time.Minute)
+			h.cutPower()
+			h.start()
+		},
+		"disk lost": func(h *host) {
+			h.catchUp()
+			h.loseDisk()
+		},
+		"a later base": func(h *host) {
+			elapse(keep / 2)
+			h.churn(2 * int(small.BaseBytes))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBothModes(t, func(t *testing.T, h *host) {
+				h.skipLease()
+				h.opts.Offsite.Keep = keep
+				h.tuning.PartBytes = 1 << 20 // The end of a part could split a secret.
+				secrets := func() (found []string) {
+					for _, name := range h.bucket.Names("") {
+						found = append(found, jobtest.Secrets(h.bucket.Object(name))...)
+					}
+					return found
+				}
+				h.start("a")
+				jobtest.FinishSecret(t, h.Broker)
+				h.churn(2 * int(small.BaseBytes))
+				require.NoError(t, h.EraseJob(ctx, jobtest.SecretQueue, jobtest.SecretID))
+				erased := time.Now()
+				after(h)
+				elapse(time.Until(erased.Add(keep - time.Minute)))
+				require.NotEmpty(t, secrets())
+				elapse(time.Until(erased.Add(keep + keep/12 + 2*time.Minute)))
+				require.Empty(t, secrets())
+
+				elapse(2 * day)
+				h.bucket.TakeRequests()
+				elapse(2 * day)
+				require.Empty(t, h.bucket.TakeRequests())
+				h.loseDisk()
+				jobtest.HasNeighbours(t, h.Broker)
+				require.Equal(t, []string{"a"}, h.jobs())
+			})
+		})
+	}
+}
+
+func TestAckedJobLeavesTheBucket(t *testing.T) {
 	inBothModes(t, func(t *testing.T, h *host) {
 		h.skipLease()
 		const id = "a secret" // Its body is random, so compression leaves it as it is.
@@ -67,8 +124,6 @@ func TestErasedJobLeavesTheBucket(t *testing.T) {
 		}
 		h.start(id)
 		require.Len(t, brokertest.Drain(t, h.Broker, "kept"), 1)
-		h.churn(segmentBytes) // A base has whole segments, so the job must first leave the directory.
-		require.NoError(t, h.Compact(ctx))
 		elapse(day - time.Minute)
 		require.True(t, inBucket())
 		elapse(day + time.Hour)

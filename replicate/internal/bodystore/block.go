@@ -64,6 +64,14 @@ func (c content) offsets(yield func(uint32) bool) {
 	}
 }
 
+// count returns the number of commands.
+func (c content) count() (n int) {
+	for range c.offsets {
+		n++
+	}
+	return n
+}
+
 // Packer collects commands of one batch, in their order.
 type Packer struct {
 	table    [][2]uint32

@@ -13,9 +13,10 @@ import (
 
 // pinnedBlocks holds the blocks of an InLog a second time, so that acks and snapshots do not free them.
 type pinnedBlocks struct {
-	index  uint64
-	store  *raftlog.Store
-	blocks []raftlog.Block // by index
+	index   uint64
+	store   *raftlog.Store
+	blocks  []raftlog.Block // by index
+	endRead func()
 
 	// record caches the block at position at, which is -1 if there is none. A backup reads each block once, so it would only evict the
 	// consumers' blocks from the shared Cache.
@@ -29,6 +30,7 @@ func (l *InLog) Pin(index uint64) engine.Pinned {
 	defer l.mu.Unlock()
 	p := &pinnedBlocks{index: index, store: l.store, blocks: l.list(true), at: -1}
 	l.store.HoldAgain(p.blocks)
+	p.endRead = l.store.BeginRead()
 	return p
 }
 
@@ -51,7 +53,10 @@ func (p *pinnedBlocks) Read(ref engine.Ref, dst []byte) (_ []byte, err error) {
 	return append(dst, contentOf(p.record).command(offset)...), nil
 }
 
-func (p *pinnedBlocks) Release() { p.store.Release(p.blocks...) }
+func (p *pinnedBlocks) Release() {
+	p.store.Release(p.blocks...)
+	p.endRead()
+}
 
 // pinnedMemory shares the commands of InMemory, which never change.
 type pinnedMemory struct {

@@ -26,8 +26,9 @@ func (l *InLog) Capture(m *Captured) {
 	all := l.list(true)
 	var sparse []block
 	thorough := l.packing.PacksThoroughly(l.groupID)
+	scrub := thorough && l.packing.Scrubs()
 	for _, b := range l.blocks {
-		if b.live > 0 && (thorough || b.live < int(b.RepackBelow)) && b.Size >= minPackedBytes {
+		if b.live > 0 && (thorough || b.live < int(b.RepackBelow)) && (scrub || b.Size >= minPackedBytes) {
 			b.refs = slices.DeleteFunc(slices.Clone(b.refs), func(r uint32) bool { return r&maxRefs == 0 })
 			sparse = append(sparse, b)
 		}
@@ -42,7 +43,7 @@ func (l *InLog) Capture(m *Captured) {
 	m.Refer = func(stop <-chan struct{}) {
 		for some := range slices.Chunk(sparse, putBytes/raftentry.MaxBatchBytes*4) {
 			if !chansync.IsClosed(stop) {
-				l.pack(all, some, thorough)
+				l.pack(all, some, thorough, scrub)
 			}
 		}
 		l.store.Offer(l.ReplicaInfo(), all)
@@ -63,9 +64,9 @@ func (l *InLog) noteCapturedLocked() {
 }
 
 // pack copies the live commands out of blocks that are more than half garbage, so that one old message does not keep its whole batch on
-// disk. If thorough is set, one eighth of garbage is enough. pack updates all, which lists the blocks of the snapshot. After an error the
-// blocks stay as they are.
-func (l *InLog) pack(all []raftlog.Block, sparse []block, thorough bool) {
+// disk. If thorough is set, one eighth of garbage is enough, and with scrub one dead command. pack updates all, which lists the blocks of
+// the snapshot. After an error the blocks stay as they are.
+func (l *InLog) pack(all []raftlog.Block, sparse []block, thorough, scrub bool) {
 	var p Packer
 	var record []byte
 	var packs [][]byte
@@ -81,7 +82,8 @@ func (l *InLog) pack(all []raftlog.Block, sparse []block, thorough bool) {
 		for _, r := range b.refs {
 			p.Add(r>>8, c.command(r>>8))
 		}
-		if pack := p.Pack(); len(pack) < len(record)/2 || thorough && len(pack) < len(record)*7/8 {
+		pack := p.Pack()
+		if len(pack) < len(record)/2 || thorough && len(pack) < len(record)*7/8 || scrub && len(b.refs) < c.count() {
 			packs = append(packs, pack)
 			packed = append(packed, b)
 			bytes += int64(len(pack))

@@ -31,9 +31,10 @@ import (
 type Compactor struct {
 	env Env
 
-	running     chansync.KeyedMutex // lets one call of Compact run at a time
+	running     chansync.KeyedMutex // lets one call of Compact or Scrub run at a time
 	groupID     atomic.Uint64       // the group whose snapshots pack thoroughly; 0 if none
 	lackedSpace atomic.Bool         // the running Compact has skipped work for lack of disk space
+	scrubbing   atomic.Bool
 }
 
 // Env is what compaction needs from its node.
@@ -68,7 +69,10 @@ type Host interface {
 func New(env Env) *Compactor { return &Compactor{env: env} }
 
 // Compact does what replicate.Node.Compact describes.
-func (c *Compactor) Compact(ctx context.Context) error {
+func (c *Compactor) Compact(ctx context.Context) error { return c.exclusively(ctx, c.shrink) }
+
+// exclusively runs work when Dragonboat has started and no other work is running. It converts the error to one of the broker.
+func (c *Compactor) exclusively(ctx context.Context, work func(context.Context) error) error {
 	if !c.env.Stopper.BeginCall() {
 		return bourse.ErrClosed
 	}
@@ -76,7 +80,7 @@ func (c *Compactor) Compact(ctx context.Context) error {
 	running, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(c.env.Stopper.Context(), cancel)()
-	switch err := c.shrink(running); {
+	switch err := c.inTurn(running, work); {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
@@ -90,7 +94,7 @@ func (c *Compactor) Compact(ctx context.Context) error {
 	}
 }
 
-func (c *Compactor) shrink(ctx context.Context) error {
+func (c *Compactor) inTurn(ctx context.Context, work func(context.Context) error) error {
 	end := c.running.Lock(ctx, 0)
 	if end == nil {
 		return ctx.Err()
@@ -101,21 +105,37 @@ func (c *Compactor) shrink(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	defer c.groupID.Store(0)
 	c.lackedSpace.Store(false)
-	for _, g := range c.env.Groups() {
-		c.groupID.Store(g.groupID)
-		if err := g.shrink(ctx); errors.Is(err, storage.ErrDiskFull) {
-			c.lackedSpace.Store(true) // the other groups may free space
-		} else if err != nil {
-			return err
-		}
+	return work(ctx)
+}
+
+func (c *Compactor) shrink(ctx context.Context) error {
+	if err := c.eachGroup(ctx, (*Policy).shrink); err != nil {
+		return err
 	}
 	if c.env.Host.LogStore() != nil { // Dragonboat's Pebble store frees what was cut by itself
 		if err := c.env.Host.LogStore().Shrink(ctx); err != nil {
 			return err
 		}
 	}
+	return c.spaceErr()
+}
+
+// eachGroup calls snapshot for one group after the other, and makes that group pack thoroughly meanwhile.
+func (c *Compactor) eachGroup(ctx context.Context, snapshot func(*Policy, context.Context) error) error {
+	defer c.groupID.Store(0)
+	for _, g := range c.env.Groups() {
+		c.groupID.Store(g.groupID)
+		if err := snapshot(g, ctx); errors.Is(err, storage.ErrDiskFull) {
+			c.lackedSpace.Store(true) // the other groups may free space
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *Compactor) spaceErr() error {
 	if c.lackedSpace.Load() {
 		return fmt.Errorf("no space for snapshots or copies in %s: %w", c.env.Dir, storage.ErrDiskFull)
 	}

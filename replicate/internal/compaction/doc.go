@@ -8,5 +8,6 @@
 //
 //   - policy.go: when one group takes a snapshot, and where its log is cut
 //   - compactor.go: shrinking the directory, for Node.Compact
+//   - scrub.go: removing erased jobs from the directory
 //   - corruption.go: finding and replacing corrupt snapshots
 package compaction

@@ -42,7 +42,7 @@
 //   - incomingsnapshot.go: the blocks of a snapshot from another node
 //   - continuation.go: giving the log of a replica to a new one, for a revival
 //   - extract.go: reading one group of a corrupt log, and copying it into another
-//   - shrink.go: freeing disk space on request
+//   - shrink.go: freeing disk space, and removing dead records, on request
 //   - space.go: waiting for space on a full disk, and listing the sizes of entries
 //   - verify.go: finding corruption
 package raftlog

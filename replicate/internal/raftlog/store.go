@@ -61,6 +61,7 @@ type Store struct {
 	busy       atomic.Bool    // a checkpoint is being written
 	checkpoint int64          // size of the last checkpoint; owned by commit
 
+	readers     atomic.Int64                // see BeginRead
 	markRequest atomic.Pointer[chan marked] // Shrink's request for a mark; the channel has capacity 1
 
 	mu        sync.Mutex // guards below; taken before the locks of log

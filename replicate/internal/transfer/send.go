@@ -31,11 +31,12 @@ type Outbound interface {
 // bodies that the receiver lacks ahead of the snapshot (see protocol.go). An earlier release instead gets all bodies, as an additional
 // file.
 type sender struct {
-	t      *Service
-	conn   Outbound
-	store  *raftlog.Store  // nil if the directory has a Pebble store
-	blocks []raftlog.Block // held until Close
-	file   pb.SnapshotFile // the file of bodies; its size is 0 if none is sent
+	t       *Service
+	conn    Outbound
+	store   *raftlog.Store  // nil if the directory has a Pebble store
+	blocks  []raftlog.Block // held until Close
+	endRead func()          // nil until blocks is set
+	file    pb.SnapshotFile // the file of bodies; its size is 0 if none is sent
 
 	verifier chunkVerifier
 }
@@ -56,6 +57,7 @@ func (s *sender) SendChunk(chunk pb.Chunk) error {
 	if chunk.ChunkId == 0 && s.store != nil {
 		blocks, index, refers := s.store.HoldSnapshot(raftio.GetNodeInfo(chunk.ShardID, chunk.From))
 		s.blocks = blocks
+		s.endRead = s.store.BeginRead()
 		if index != chunk.Index {
 			return errors.New("there is a newer snapshot") // Dragonboat tries again
 		}
@@ -189,8 +191,9 @@ func (s *sender) sendBodies(c pb.Chunk) (err error) {
 
 // Close implements raftio.ISnapshotConnection. It waits until the other side has read all chunks.
 func (s *sender) Close() {
-	if len(s.blocks) > 0 {
+	if s.endRead != nil {
 		s.store.Release(s.blocks...)
+		s.endRead()
 	}
 	s.conn.Close()
 }
