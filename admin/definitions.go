@@ -41,8 +41,8 @@ type Omission struct {
 func (o Omission) String() string { return definitions.Omission(o).String() }
 
 // ReadDefinitions converts one virtual host of a file that RabbitMQ has exported, and declares nothing. If vhost is
-// empty, it uses the only virtual host that has queues, exchanges or bindings. The file is JSON in UTF-8 or UTF-16, and may have
-// comments and trailing commas. The response of GET /definitions is accepted too.
+// empty, it uses the only virtual host that has queues, exchanges or bindings. The file is JSON in UTF-8, or in UTF-16 with a
+// byte order mark, and may have comments and trailing commas. The response of GET /definitions is accepted too.
 //
 // Policies and operator policies are applied to the file's queues and exchanges as RabbitMQ applies them. Anything without an equivalent
 // is dropped or replaced by the closest setting, and is listed in Omissions. Passwords, password hashes and shovel addresses never appear

@@ -15,14 +15,14 @@ import (
 )
 
 func TestAMistakenSecret(t *testing.T) {
-	const mistaken = "BOURSE_SECRET=" + remotetest.Secret
+	const mistaken = "$(echo " + remotetest.Secret + ")"
 	var log strings.Builder // read after Close, which flushes it
 	opts := bourse.Options{Dir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(&log, nil))}
 	b, err := bourse.NewBroker(ctx, opts)
 	require.NoError(t, err)
 	_, err = remote.NewServer(b, remote.ServerOptions{Secret: mistaken})
 	require.ErrorIs(t, err, bourse.ErrInvalid)
-	require.ErrorContains(t, err, "name of a variable")
+	require.ErrorContains(t, err, "not expanded")
 	_, err = remote.NewServer(b, remote.ServerOptions{Secret: otherSecret, PreviousSecret: mistaken})
 	require.NoError(t, err)
 	require.NoError(t, b.Close())

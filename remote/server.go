@@ -27,7 +27,7 @@ type ServerOptions struct {
 	// Secret is what the server's TLS key and the tokens of its clients are derived from. It has at least 32 random bytes, such as the
 	// output of `bourse secret`, and is the same on all nodes of a cluster. It may be replicate.Config.Secret. Clients never get it.
 	//
-	// A text that was probably passed by mistake, such as a path or a line with BOURSE_SECRET=, is refused if the broker has just created
+	// A text that was probably passed by mistake, such as a path or an unexpanded variable, is refused if the broker has just created
 	// its Options.Dir. Otherwise it is used as it is, with a warning, so that existing tokens stay valid.
 	Secret string
 	// PreviousSecret keeps the tokens of an earlier Secret valid during a rotation.

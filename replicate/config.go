@@ -173,8 +173,8 @@ type Config struct {
 
 	// Secret authenticates the nodes to each other, by mutual TLS without certificate files. It is the same on all nodes, and has at
 	// least 32 random bytes, such as the output of `openssl rand -base64 32`. White space in it is ignored. Whoever has it can act as
-	// any member. It is never logged, stored or sent. A text that is a secret only by mistake, such as a client's token or a line with
-	// BOURSE_SECRET=, is refused for a new Dir. A node that has run before uses it as it is, and logs a warning. A secret that
+	// any member. It is never logged, stored or sent. A text that is a secret only by mistake, such as a client's token or an
+	// unexpanded variable, is refused for a new Dir. A node that has run before uses it as it is, and logs a warning. A secret that
 	// has 32 bytes only with its white space forms no new cluster; nodes of an existing one, also empty ones, log a warning.
 	Secret string
 	// PreviousSecret is accepted beside Secret during a rotation. Restart each node with the new Secret and the old one here; then

@@ -21,11 +21,8 @@ func TestAMistakenSecret(t *testing.T) {
 	token, err := serving.NewToken(testSecret, "worker")
 	require.NoError(t, err)
 	for says, secret := range map[string]string{
-		"a client's token":   token,
-		"name of a variable": "BOURSE_SECRET=" + testSecret,
-		"comment":            "# production\n" + testSecret,
-		"quotes":             `"` + testSecret + `"`,
-		"UTF-16":             "\xff\xfe" + strings.Join(strings.Split(testSecret, ""), "\x00") + "\x00",
+		"a client's token": token,
+		"UTF-16":           "\xff\xfe" + strings.Join(strings.Split(testSecret, ""), "\x00") + "\x00",
 	} {
 		cfg := good(t)
 		cfg.InsecureLoopback = false

@@ -191,7 +191,7 @@ func (c Config) checkTLS() error {
 // checkMistakes refuses a secret that is probably not the intended one, unless the node has run before. A previous secret is never
 // refused, since a rotation is the way out.
 func (c Config) checkMistakes() error {
-	mistake := credential.ClusterMistake(c.Secret)
+	mistake := credential.Mistake(c.Secret)
 	if mistake != nil && !datadir.IsNodeDir(c.Dir) && !datadir.Exists(c.Dir, datadir.RejoinFolder) {
 		return invalid("Secret", "%s", credential.Refusal(mistake))
 	}
@@ -200,7 +200,7 @@ func (c Config) checkMistakes() error {
 		return invalid("Secret", "%v", weakness)
 	}
 	credential.Warn(c.Logger, "Config.Secret", cmp.Or(mistake, weakness))
-	previous := cmp.Or(credential.ClusterMistake(c.PreviousSecret), credential.ClusterWeakness(c.PreviousSecret))
+	previous := cmp.Or(credential.Mistake(c.PreviousSecret), credential.ClusterWeakness(c.PreviousSecret))
 	credential.Warn(c.Logger, "Config.PreviousSecret", previous)
 	return nil
 }

@@ -33,8 +33,8 @@ const maxObjectBytes = 1<<30 + 16<<20
 //   - region: the default is the region in the name of an Amazon endpoint, AWS_REGION, AWS_DEFAULT_REGION, or us-east-1.
 //   - style: virtual puts the bucket into the host name, and path into the path. Most stores other than Amazon's default to path.
 //
-// Quotes around the URL and a newline after it are ignored. Open refuses a prefix that looks mistyped, such as one that ends in a space,
-// since it would name another backup. To use such a prefix, write that character in percent-encoding, as in s3://jobs/mail%20.
+// A newline after the URL is ignored. A prefix may have letters, digits and /_.=+-. Any other character needs percent-encoding, as in
+// s3://jobs/old%20mail, since a stray space or quote would name another backup.
 //
 // The credentials come from the first of these sources that is configured. If that fails, no other is tried.
 //

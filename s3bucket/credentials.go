@@ -76,7 +76,7 @@ func mayAskInstance() bool { return !strings.EqualFold(setting("AWS_EC2_METADATA
 func describeVariables() string {
 	const both = "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
 	for _, name := range []string{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"} {
-		if _, quoted := unquote(variable(name)); quoted {
+		if setting(name) != variable(name) {
 			return both + " (the value of " + name + " includes quotes)"
 		}
 	}

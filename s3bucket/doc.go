@@ -14,7 +14,6 @@
 //   - list.go: listings, and stores that cut them short
 //   - conditions.go: stores that refuse conditional writes
 //   - location.go: the URL, the endpoint and the region
-//   - paste.go: what copying adds to a URL or a variable
 //   - credentials.go: the choice of their source, and their renewal
 //   - profile.go: AWS's files, and the roles in them
 //   - errors.go: the cause and the remedy of each failure

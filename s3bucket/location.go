@@ -19,9 +19,15 @@ const (
 	defaultRegion   = "us-east-1"
 
 	useVariables = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY instead"
+
+	byteOrderMark = "\ufeff"
 )
 
-var validRegion = regexp.MustCompile(`^[\w-]{1,64}$`)
+var (
+	validRegion = regexp.MustCompile(`^[\w-]{1,64}$`)
+	// needsEncoding matches a character that a prefix may have only in percent-encoding.
+	needsEncoding = regexp.MustCompile(`[^\pL\pM\pN/_.=+%-]`)
+)
 
 // location says where the objects are.
 type location struct {
@@ -34,13 +40,14 @@ type location struct {
 
 // locate reads a URL and the environment. Its errors quote nothing of either, since a mistake may have put a credential there.
 func locate(text string) (l location, err error) {
-	text = cleanURL(text)
+	text = strings.TrimRight(strings.TrimPrefix(text, byteOrderMark), "\r\n") // it may be the content of a file
 	// A secret key may have slashes, so a parser would not always find it in the user part.
 	if strings.Contains(text, "@") {
 		return l, errors.New("the URL has an @, but must not have credentials: " + useVariables)
 	}
 	if !strings.HasPrefix(strings.ToLower(text), "s3://") {
-		return l, errors.New("want a URL of the form s3://BUCKET/PREFIX; put the address of a store into AWS_ENDPOINT_URL")
+		return l, errors.New("want a URL, without quotes or spaces, of the form s3://BUCKET/PREFIX; " +
+			"put the address of a store into AWS_ENDPOINT_URL")
 	}
 	u, err := url.Parse(text)
 	if err != nil || u.Host == "" || u.Fragment != "" {
@@ -60,8 +67,11 @@ func locate(text string) (l location, err error) {
 		}
 		l.prefix = prefix + "/"
 	}
-	if err := checkPrefix(text); err != nil {
-		return l, err
+	// A stray quote or space names another backup, and the broker would start empty there. Removing it could have the same effect.
+	if character := needsEncoding.FindString(cmp.Or(u.RawPath, u.EscapedPath())); character != "" {
+		encoded := "%" + strings.ReplaceAll(fmt.Sprintf("% X", character), " ", "%")
+		return l, fmt.Errorf("the URL's prefix has an unusual character: remove it, or if the backup is under that very name, "+
+			"write %+q as %s", character, encoded)
 	}
 	query, err := parameters(u)
 	if err != nil {
@@ -125,15 +135,12 @@ func (l location) isDualStack() bool {
 }
 
 // setting is variable for a value that cannot have quotes of its own, as a password can.
-func setting(names ...string) string {
-	value, _ := unquote(variable(names...))
-	return strings.TrimFunc(value, isBlank)
-}
+func setting(names ...string) string { return strings.Trim(variable(names...), `"'`) }
 
 // variable returns the first of the environment variables that is set. It drops the newline that a file of secrets often adds.
 func variable(names ...string) string {
 	for _, name := range names {
-		if value := strings.TrimFunc(os.Getenv(name), isBlank); value != "" {
+		if value := strings.TrimSpace(strings.TrimPrefix(os.Getenv(name), byteOrderMark)); value != "" {
 			return value
 		}
 	}

@@ -7,12 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -57,6 +54,7 @@ func TestRefusedURLs(t *testing.T) {
 	setEnvironment(t, keys...)
 	for url, says := range map[string]string{
 		"":                                          "s3://BUCKET/PREFIX",
+		`"s3://jobs"`:                               "without quotes",
 		"gs://jobs":                                 "s3://BUCKET/PREFIX",
 		"https://a.test/jobs/HIDDEN":                "s3://BUCKET/PREFIX; put the address of a store into AWS_ENDPOINT_URL",
 		"arn:aws:s3:::jobs":                         "s3://BUCKET/PREFIX",
@@ -86,49 +84,21 @@ func TestRefusedURLs(t *testing.T) {
 	}
 }
 
-// Whatever surrounds a URL, it names the same place as without, or is refused with a way to the place that it names literally.
-func TestPastedURLs(t *testing.T) {
+func TestPrefixes(t *testing.T) {
 	setEnvironment(t)
-	around := []string{
-		" %s", "%s ", "%s\n", "%s\r\n", "%s \n", "\t%s\t", "\ufeff%s", "%s\u00a0", "%s\u200b", "%s\u3000",
-		`"%s"`, "'%s'", "`%s`", "“%s”", ` "%s" `, `"%s "`, `"'%s'"`, `%s"`, "%s'", "%s’",
-		"%s,", "%s;", "%s.", "%s>", `%s\`, "%s/*", "%s/ ", "%s /", "%s #", "%s/${ENV}", "%s/$ENV", "%s/$(ENV)", "%s/{{.Env}}",
-		"%s&region=auto", "%s -offsite-wait",
-	}
-	remedy := regexp.MustCompile(`write (".+") as (%\S+)$`)
-	for _, form := range around {
-		for _, plain := range []string{"s3://jobs", "s3://jobs/mail", "s3://jobs/mail/", "s3://jobs/mail?region=auto"} {
-			want, err := locate(plain)
-			require.NoError(t, err)
-			pasted := fmt.Sprintf(form, plain)
-			if got, err := locate(pasted); err == nil {
-				require.Equal(t, want, got, "%q", pasted)
-			}
-		}
-
-		pasted := fmt.Sprintf(form, "s3://jobs/mail")
-		literal, err := url.Parse(pasted)
-		if err != nil || literal.Scheme != "s3" {
-			continue
-		}
-		// An earlier release has accepted this URL, so it may have a backup.
-		_, err = locate(pasted)
-		require.Error(t, err, "%q", pasted)
-		advice := remedy.FindStringSubmatch(err.Error())
-		require.NotNil(t, advice, "%q: %v", pasted, err)
-		character, err := strconv.Unquote(advice[1])
-		require.NoError(t, err)
-		got, err := locate(strings.ReplaceAll(pasted, character, advice[2]))
-		require.NoError(t, err, "%q", pasted)
-		require.Equal(t, strings.Trim(literal.Path, "/")+"/", got.prefix)
-	}
 	for text, prefix := range map[string]string{
-		` "s3://jobs/mail" `: "mail/", "\ufeffS3://jobs/mail\r\n": "mail/", "s3://jobs ": "", "s3://jobs/mail?region=auto ": "mail/",
-		"s3://jobs/Ann's jobs (old)/v1.2": "Ann's jobs (old)/v1.2/", "s3://jobs/env=prod/r&d/größe/队列": "env=prod/r&d/größe/队列/",
+		"\ufeffS3://jobs/mail\r\n": "mail/", "s3://jobs/env=prod/v1.2_a-b+c/größe/队列": "env=prod/v1.2_a-b+c/größe/队列/",
 	} {
 		l, err := locate(text)
 		require.NoError(t, err, "%q", text)
 		require.Equal(t, prefix, l.prefix)
+	}
+	for character, encoded := range map[string]string{" ": "%20", `"`: "%22", "$": "%24", "&": "%26", "\u200b": "%E2%80%8B"} {
+		_, err := locate("s3://jobs/mail" + character)
+		require.ErrorContains(t, err, fmt.Sprintf("write %+q as %s", character, encoded))
+		l, err := locate("s3://jobs/mail" + encoded)
+		require.NoError(t, err)
+		require.Equal(t, "mail"+character+"/", l.prefix)
 	}
 }
 

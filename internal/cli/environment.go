@@ -3,7 +3,6 @@ package cli
 import (
 	"flag"
 	"fmt"
-	"maps"
 	"os"
 	"regexp"
 	"slices"
@@ -74,8 +73,8 @@ func (e environment) explain(text string) string {
 // ends in PORT is a URL, unlike that of a user who has guessed BOURSE_HTTP_PORT.
 var serviceVariable = regexp.MustCompile(`^BOURSE_(\w+_)?(SERVICE_(HOST|PORT\w*)=|PORT_\d+_\w+=|PORT=\w+://)`)
 
-// unknownVariables maps each variable with our prefix that means nothing to the command to the known one with the nearest name.
-func (e environment) unknownVariables(environ []string) map[string]string {
+// knownVariables returns the variables that mean something to the command, in sorted order.
+func (e environment) knownVariables() []string {
 	known := []string{tokenSource.variable, "BOURSE_HEADER"} // of the other commands, which may run in the same container
 	for _, option := range e.options {
 		known = append(known, variableOf(option))
@@ -83,43 +82,26 @@ func (e environment) unknownVariables(environ []string) map[string]string {
 			known = append(known, variableOf(name))
 		}
 	}
-	unknown := map[string]string{}
+	slices.Sort(known)
+	return known
+}
+
+// unknownVariables returns the other variables with our prefix.
+func (e environment) unknownVariables(environ []string) (unknown []string) {
+	known := e.knownVariables()
 	for _, setting := range environ {
 		name, value, _ := strings.Cut(setting, "=")
-		if !strings.HasPrefix(name, variablePrefix) || value == "" || slices.Contains(known, name) || serviceVariable.MatchString(setting) {
-			continue
+		if strings.HasPrefix(name, variablePrefix) && value != "" && !slices.Contains(known, name) && !serviceVariable.MatchString(setting) {
+			unknown = append(unknown, name)
 		}
-		unknown[name] = slices.MinFunc(known, func(a, b string) int { return editDistance(name, a) - editDistance(name, b) })
 	}
 	return unknown
 }
 
 // warnOfUnknownVariables prints no values, since a misspelled variable may hold a secret.
 func (c *call) warnOfUnknownVariables() {
-	unknown := c.environment.unknownVariables(os.Environ())
-	for _, name := range slices.Sorted(maps.Keys(unknown)) {
-		c.note("warning: %s %s does not know the environment variable %s; the nearest name is %s", c.program.Name, c.name, name,
-			unknown[name])
+	if unknown := c.environment.unknownVariables(os.Environ()); unknown != nil {
+		c.note("warning: %s %s does not know the environment variable %s; it knows %s", c.program.Name, c.name,
+			strings.Join(unknown, " or "), strings.Join(c.environment.knownVariables(), ", "))
 	}
-}
-
-// editDistance returns the Levenshtein distance, in bytes.
-func editDistance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			replaced := diagonal
-			if a[i] != b[j] {
-				replaced++
-			}
-			diagonal = row[j+1]
-			row[j+1] = min(replaced, row[j]+1, row[j+1]+1)
-		}
-	}
-	return row[len(b)]
 }

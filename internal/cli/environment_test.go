@@ -76,7 +76,7 @@ func TestErrorsNameTheVariable(t *testing.T) {
 }
 
 func TestUnknownVariables(t *testing.T) {
-	require.Equal(t, map[string]string{"BOURSE_MEMORYLIMIT": "BOURSE_MEMORY_LIMIT", "BOURSE_HTTP_PORT": "BOURSE_HTTP_CERT"},
+	require.Equal(t, []string{"BOURSE_MEMORYLIMIT", "BOURSE_HTTP_PORT"},
 		parsedServe().environment.unknownVariables(strings.Fields(`BOURSE_MEMORYLIMIT=1GiB BOURSE_HTTP_PORT=8080 BOURSE_EMPTY= HOME=/
 			BOURSE_SECRET=x BOURSE_PREVIOUS_SECRET=x BOURSE_LOGIN=x BOURSE_AMQP_LOGINS=x BOURSE_TOKEN=x BOURSE_HEADER=x
 			BOURSE_PORT=tcp://192.0.2.1:7001 BOURSE_PORT_7001_TCP=tcp://192.0.2.1:7001 BOURSE_PORT_7001_TCP_PORT=7001
@@ -85,7 +85,7 @@ func TestUnknownVariables(t *testing.T) {
 
 	t.Setenv("BOURSE_SECERT", testSecret)
 	_, _, errs := bourseOn("serve", "-http", "off")
-	require.Contains(t, errs, "does not know the environment variable BOURSE_SECERT; the nearest name is BOURSE_SECRET\n")
+	require.Regexp(t, "does not know the environment variable .*BOURSE_SECERT.*; it knows .* BOURSE_SECRET, ", errs)
 	require.NotContains(t, errs, testSecret)
 }
 

@@ -34,15 +34,9 @@ var (
 	errOtherURL    = errors.New("want a path or s3://BUCKET/PREFIX, got another kind of URL; put the address of a store into AWS_ENDPOINT_URL")
 )
 
-// pasted matches what copying puts before a URL: blanks, a byte order mark, and quotes that no shell has removed.
-const pasted = `(?i)^[\s\pZ\p{Cf}"'\x60‘’“”„«»]*`
+var otherURLStart = regexp.MustCompile(`(?i)^(\w{2,}://|s3:|arn:)`)
 
-var (
-	bucketURLStart = regexp.MustCompile(pasted + `s3://`)
-	otherURLStart  = regexp.MustCompile(pasted + `(\w{2,}://|s3:|arn:)`)
-)
-
-func isBucketURL(arg string) bool { return bucketURLStart.MatchString(arg) }
+func isBucketURL(arg string) bool { return strings.HasPrefix(strings.ToLower(arg), "s3://") }
 
 // isOtherURL reports whether arg is neither a path nor the URL of a bucket, but an address such as the one that a store's console shows.
 func isOtherURL(arg string) bool {

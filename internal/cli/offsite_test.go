@@ -148,7 +148,7 @@ func TestMistakesWithABucket(t *testing.T) {
 	require.NoDirExists(t, "d")
 }
 
-func TestPastedURLs(t *testing.T) {
+func TestURLsInPlaceOfPaths(t *testing.T) {
 	t.Chdir(t.TempDir())
 	p := Bourse()
 	p.OpenBucket = func(string) (bourse.Bucket, error) { return nil, errors.New("the S3 client has got it") }
@@ -161,20 +161,18 @@ func TestPastedURLs(t *testing.T) {
 		require.NotContains(t, out.String(), "HIDDEN")
 	}
 	others := []string{"https://a.test/jobs?sign=HIDDEN", "HTTP://a.test", "gs://jobs", "s3a://jobs", "s3:/jobs", "arn:aws:s3:::j"}
-	for _, form := range []string{"%s", " %s ", `"%s"`, "'%s'", "`%s`", "“%s”", "\ufeff%s\r", "\u00a0%s"} {
-		for _, line := range []string{"check URL", "restore URL d", "restore -time 15m URL d"} {
-			expect(line, fmt.Sprintf(form, bucketURL), "the S3 client has got it")
-			for _, other := range others {
-				expect(line, fmt.Sprintf(form, other), "s3://BUCKET/PREFIX, got another kind of URL")
-			}
+	for _, line := range []string{"check URL", "restore URL d", "restore -time 15m URL d"} {
+		expect(line, bucketURL, "the S3 client has got it")
+		for _, other := range others {
+			expect(line, other, "s3://BUCKET/PREFIX, got another kind of URL")
 		}
-		for _, line := range []string{"stats URL", "dump URL", "repair URL", "compact URL", "backup d URL", "browse URL q", "serve -dir URL"} {
-			expect(line, fmt.Sprintf(form, bucketURL), "want a directory")
-		}
-		expect("restore backup.tar URL", fmt.Sprintf(form, bucketURL), "comes before the directory")
-		expect("backup d URL", fmt.Sprintf(form, "https://a.test/jobs"), "cannot write to a URL")
-		expect("serve -dir d -offsite URL", fmt.Sprintf(form, "https://a.test/jobs"), "the S3 client has got it")
 	}
+	for _, line := range []string{"stats URL", "dump URL", "repair URL", "compact URL", "backup d URL", "browse URL q", "serve -dir URL"} {
+		expect(line, bucketURL, "want a directory")
+	}
+	expect("restore backup.tar URL", bucketURL, "comes before the directory")
+	expect("backup d URL", "https://a.test/jobs", "cannot write to a URL")
+	expect("serve -dir d -offsite URL", "https://a.test/jobs", "the S3 client has got it")
 	expect("check -at URL", "https://a.test", "supports neither -at nor -json")
 	created, err := os.ReadDir(".")
 	require.NoError(t, err)

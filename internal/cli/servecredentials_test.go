@@ -17,11 +17,12 @@ func configOf(args ...string) (serveConfig, error) {
 	return parseServe(c)
 }
 
+const notExpanded = "$(cat /run/secrets/bourse-production)"
+
 func TestServeRefusesAMistakenSecretForANewDirectory(t *testing.T) {
 	for says, secret := range map[string]string{
-		"path of a file":     saved(t, testSecret),
-		"name of a variable": "BOURSE_SECRET=" + testSecret,
-		"comment":            "# production\n" + testSecret,
+		"path of a file": saved(t, testSecret),
+		"not expanded":   notExpanded,
 	} {
 		t.Setenv("BOURSE_SECRET", secret)
 		for _, dir := range []string{t.TempDir(), filepath.Join(t.TempDir(), "new")} {
@@ -30,16 +31,16 @@ func TestServeRefusesAMistakenSecretForANewDirectory(t *testing.T) {
 			require.NotContains(t, err.Error(), testSecret)
 		}
 	}
-	_, err := configOf("-dir", t.TempDir(), "-secret-file", saved(t, testSecret), "-previous-secret-file", saved(t, "# old\n"+testSecret))
+	_, err := configOf("-dir", t.TempDir(), "-secret-file", saved(t, testSecret), "-previous-secret-file", saved(t, notExpanded))
 	require.NoError(t, err)
 }
 
 func TestServeKeepsAMistakenSecretOfADirectoryThatExists(t *testing.T) {
-	const secret = "BOURSE_SECRET=" + testSecret
+	const secret = notExpanded
 	file := saved(t, secret+"\n")
 	status, token, errs := bourseOn("token", "worker", "-secret-file", file)
 	require.Equal(t, []any{exitOK, tokenOf(t, secret, "worker") + "\n"}, []any{status, token})
-	require.Contains(t, errs, "name of a variable")
+	require.Contains(t, errs, "not expanded")
 
 	out, shows, interrupt := started(t, "serve", "-dir", filled(t), "-http", "off", "-listen", anyPort, "-secret-file", file)
 	defer interrupt()

@@ -25,25 +25,6 @@ func utf16BE(ascii string) string { return "\x00" + strings.Join(strings.Split(a
 func TestMistakes(t *testing.T) {
 	for _, secret := range []string{hexSecret, base64Secret} {
 		for form, says := range map[string]string{
-			"BOURSE_SECRET=%":             "name of a variable",
-			"export BOURSE_SECRET='%'\n":  "name of a variable",
-			`$env:BOURSE_SECRET = "%"`:    "name of a variable",
-			"# production\n%\n":           "comment",
-			"%\n#old\n":                   "comment",
-			"% # production":              "comment",
-			"# caf\xe9\n%\n":              "other text",
-			"KEY=%":                       "other text",
-			"secret: %":                   "other text",
-			"secret\n%\n":                 "other text",
-			`{"value":"%"}`:               "other text",
-			"%\n%\n":                      "other text",
-			"%\nprod\n":                   "other text",
-			"“%”":                         "other text",
-			`"%`:                          "other text",
-			"%;":                          "other text",
-			"%\u00a0":                     "other text",
-			"%\x1a":                       "other text",
-			`%\n`:                         "other text",
 			"BOURSE_TOKEN=bourse1_%":      "token",
 			"bourse1_%":                   "token",
 			"\ufeff%\r\n":                 "",
@@ -61,8 +42,6 @@ func TestMistakes(t *testing.T) {
 		for _, wide := range []string{littleEndian + utf16LE(secret), bigEndian + utf16BE(secret), utf16LE(secret)} {
 			require.ErrorContains(t, Mistake(wide), "UTF-16")
 		}
-		require.NoError(t, ClusterMistake(secret+"\n"))
-		require.ErrorContains(t, ClusterMistake(`"`+secret+`"`), "quotes")
 	}
 	require.ErrorContains(t, Mistake("$(cat /run/secrets/bourse-production)"), "not expanded")
 
@@ -117,7 +96,7 @@ func TestMaterialIsFrozen(t *testing.T) {
 func TestTokenAndPEM(t *testing.T) {
 	const token = TokenPrefix + "ab-c_d"
 	for _, content := range []string{
-		token, "\ufeff'" + token + "'\r\n", "# worker\nexport BOURSE_TOKEN=\"" + token + "\"\n", bigEndian + utf16BE(token), utf16LE(token),
+		token, "\ufeff'" + token + "'\r\n", "# worker\nexport BOURSE_TOKEN=\"" + token + "\"\n", bigEndian + utf16BE(token),
 	} {
 		require.Equal(t, token, Token(content), "%q", content)
 	}
@@ -128,7 +107,7 @@ func TestLogins(t *testing.T) {
 	const plain = "ann:s3cret:x\nbob:it's#2"
 	for _, content := range []string{
 		plain, "\ufeff# users\r\n ann : s3cret:x \r\n\r\n\ufeffbob:it's#2\r\n", "ann:s3cret:x\rbob:it's#2\r", `"` + plain + `"`,
-		"\"ann:s3cret:x\"\n\"bob:it's#2\"\n", littleEndian + utf16LE(plain), bigEndian + utf16BE(plain), utf16LE(plain),
+		"\"ann:s3cret:x\"\n\"bob:it's#2\"\n", littleEndian + utf16LE(plain), bigEndian + utf16BE(plain),
 	} {
 		logins, err := Logins(content)
 		require.NoError(t, err, "%q", content)

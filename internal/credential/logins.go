@@ -52,7 +52,7 @@ func Logins(content string) ([]Login, error) {
 func Password(content string) (string, error) {
 	password := strings.TrimSpace(unquoted(strings.TrimSpace(decoded(content))))
 	switch {
-	case !utf8.ValidString(password):
+	case !isUTF8(password):
 		return "", errors.New("is not in UTF-8; save it as text in that encoding")
 	case strings.ContainsAny(password, "\r\n"):
 		return "", errors.New("has several lines; keep only the password")
@@ -86,10 +86,10 @@ func parseLogin(line string) (_ Login, reason string) {
 	password = strings.TrimSpace(password)
 	name := assignment.FindStringSubmatch(line)
 	switch {
+	case !isUTF8(line):
+		reason = "is not in UTF-8; save the file in that encoding"
 	case user == "" || password == "":
 		reason = "is not USER:PASSWORD"
-	case !utf8.ValidString(line):
-		reason = "is not in UTF-8; save the file in that encoding"
 	case strings.ContainsFunc(line, isInvisible):
 		reason = "is not USER:PASSWORD, since it has an invisible character"
 	case name != nil && loginVariable.MatchString(name[1]):
@@ -109,6 +109,9 @@ func parseLogin(line string) (_ Login, reason string) {
 	}
 	return Login{User: user, Password: password}, reason
 }
+
+// isUTF8 refuses zeros, since ASCII in UTF-16 without a byte order mark is valid UTF-8 too.
+func isUTF8(text string) bool { return utf8.ValidString(text) && !strings.Contains(text, "\x00") }
 
 func isInvisible(r rune) bool { return unicode.IsControl(r) || unicode.Is(unicode.Cf, r) }
 

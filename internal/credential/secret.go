@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/boursemq/bourse/storage"
@@ -32,6 +33,13 @@ func SecretInFile(content string) string {
 		return content
 	}
 	return trimmed(content)
+}
+
+// isUTF16 reports whether content is mostly ASCII in UTF-16. Random bytes never have that many zeros.
+func isUTF16(content string) bool { return strings.Count(content, "\x00") > len(content)/4 }
+
+func fromUTF16(content string, order binary.ByteOrder) string {
+	return string(utf16.Decode(codeUnits([]byte(content), order)))
 }
 
 func trimmed(secret string) string {
@@ -83,22 +91,16 @@ var (
 
 	errNotExpanded = errors.New("is a variable or a command that was not expanded; pass its value")
 
-	// generated matches what `bourse secret` and openssl print. A random password with symbols has no such long run without them.
-	generated = regexp.MustCompile(`^(?:[0-9a-fA-F]{32,}|[\w+/-]{43,})$`)
-	encoded   = regexp.MustCompile(`^[\w+/-]+={0,2}$`)
-	hexKey    = regexp.MustCompile(`^[0-9a-fA-F]{64,}$`)
-	comment   = regexp.MustCompile(`(?m)^\s*#.*[\r\n]|[\r\n]\s*#|(?:^|\s)#\s`)
-	keyword   = regexp.MustCompile(`(?i)bourse|secret|token|password`)
-	variable  = regexp.MustCompile(`^(?:\$\(.*\)|\$\{.*\}|\{\{.*\}\}|\$[A-Z_]+|%[A-Z_]+%)$`)
+	variable = regexp.MustCompile(`^(?:\$\(.*\)|\$\{.*\}|\{\{.*\}\}|\$[A-Z_]+|%[A-Z_]+%)$`)
 	// In base64, which can begin with a slash, there are capital letters, and no dots, dashes or underscores beside slashes.
 	path = regexp.MustCompile(`^(?:(?:~|\.\.?)/[\w./-]+|/[a-z0-9/]+|/[\w./-]*[._-][\w./-]*|[A-Za-z]:\\[\w.\\ -]+)$`)
 )
 
-// Mistake returns an error if secret is probably not what its owner intended. Keys can be derived from it anyway, and earlier releases have
-// done so. The caller therefore rejects it for a new directory, and only warns for an existing one.
+// Mistake returns an error if others know or can guess secret, because it is a token, a path or the name of a variable, or if it is in
+// UTF-16. Keys can be derived from it anyway, and tokens or nodes may depend on them. The caller therefore rejects it for a new directory,
+// and only warns for an existing one.
 func Mistake(secret string) error {
 	text := strings.Trim(unquoted(trimmed(secret)), whiteSpace)
-	name := assignment.FindStringSubmatch(text)
 	switch {
 	case secret == "":
 		return nil
@@ -110,23 +112,6 @@ func Mistake(secret string) error {
 		return errPath
 	case variable.MatchString(text):
 		return errNotExpanded
-	case name != nil && keyword.MatchString(name[1]) && !encoded.MatchString(text):
-		return errors.New("begins with the name of a variable; keep only what follows the =")
-	case utf8.ValidString(text) && comment.MatchString(text):
-		return errors.New("has a comment; keep only the secret")
-	case slices.ContainsFunc(strings.FieldsFunc(text, isSeparator), generated.MatchString) && !isOneValue(text):
-		return errors.New("has other text or invisible characters beside the random value; keep only that value")
-	}
-	return nil
-}
-
-// ClusterMistake is like Mistake, for the secret of a cluster, whose keys also depend on quotes.
-func ClusterMistake(secret string) error {
-	if err := Mistake(secret); err != nil {
-		return err
-	}
-	if text := trimmed(secret); utf8.ValidString(text) && unquoted(text) != text {
-		return errors.New("is in quotes, which would count as a part of it; remove them")
 	}
 	return nil
 }
@@ -142,21 +127,6 @@ func ClusterWeakness(secret string) error {
 		return nil
 	}
 	return fmt.Errorf("has %d bytes without its white space, and needs at least %d random ones; %s", size, minSecretBytes, makeSecret)
-}
-
-func isSeparator(r rune) bool {
-	return r <= ' ' || r > '~' || strings.ContainsRune("=:,;#\"'`<>[]{}()\\", r)
-}
-
-// isOneValue reports whether text is one value in hexadecimal or base64, which may be wrapped.
-func isOneValue(text string) bool {
-	words := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(whiteSpace, r) })
-	if !encoded.MatchString(strings.Join(words, "")) {
-		return false
-	}
-	// Tools wrap lines at one width, and hexadecimal at 60 columns. So a short first line is a title, and a whole key is not continued.
-	longer := func(word string) bool { return len(word) > len(words[0]) }
-	return len(words) == 1 || !hexKey.MatchString(words[0]) && !slices.ContainsFunc(words, longer)
 }
 
 func isPath(text string) bool { return path.MatchString(text) || isFile(text) }

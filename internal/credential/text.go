@@ -6,6 +6,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"regexp"
+	"slices"
 	"strings"
 	"unicode/utf16"
 )
@@ -17,28 +18,38 @@ const (
 	bigEndian     = "\xfe\xff"
 )
 
-// isUTF16 reports whether content is mostly ASCII in UTF-16. Random bytes never have that many zeros.
-func isUTF16(content string) bool { return strings.Count(content, "\x00") > len(content)/4 }
+// Decode returns the content of a text file without its byte order mark, and converts it to UTF-8 if that is the mark of UTF-16. Notepad
+// may add a mark, and PowerShell redirects to UTF-16. Any other content stays as it is, and so does malformed UTF-16, so the result need
+// not be valid UTF-8.
+func Decode(content []byte) []byte {
+	var order binary.ByteOrder
+	switch string(content[:min(len(content), 2)]) {
+	case littleEndian:
+		order = binary.LittleEndian
+	case bigEndian:
+		order = binary.BigEndian
+	default:
+		return bytes.TrimPrefix(content, []byte(byteOrderMark))
+	}
+	units := codeUnits(content[2:], order)
+	runes := utf16.Decode(units)
+	if len(content)%2 != 0 || !slices.Equal(utf16.Encode(runes), units) {
+		return content
+	}
+	return []byte(string(runes))
+}
 
-func fromUTF16(content string, order binary.ByteOrder) string {
-	raw := []byte(content)
+func codeUnits(raw []byte, order binary.ByteOrder) []uint16 {
 	units := make([]uint16, len(raw)/2)
 	for i := range units {
 		units[i] = order.Uint16(raw[2*i:])
 	}
-	return string(utf16.Decode(units))
+	return units
 }
 
-// decoded returns content as UTF-8 without byte order marks. Concatenated files have such marks in the middle too.
+// decoded is Decode that also removes the byte order marks in the middle of concatenated files.
 func decoded(content string) string {
-	if isUTF16(content) && len(content)%2 == 0 {
-		var order binary.ByteOrder = binary.LittleEndian
-		if strings.HasPrefix(content, bigEndian) || content[0] == 0 {
-			order = binary.BigEndian
-		}
-		content = fromUTF16(content, order)
-	}
-	return strings.ReplaceAll(content, byteOrderMark, "")
+	return strings.ReplaceAll(string(Decode([]byte(content))), byteOrderMark, "")
 }
 
 // IsBlank reports whether a file or a variable has nothing but white space.

@@ -7,7 +7,6 @@ package definitions_test
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -22,7 +21,6 @@ import (
 	"testing/iotest"
 	"time"
 	"unicode"
-	"unicode/utf16"
 
 	"github.com/stretchr/testify/require"
 
@@ -164,23 +162,6 @@ func checkRabbitFiles(t *testing.T, dir, version string) {
 	require.ErrorContains(t, err, `is "shpo", but the file has ["/" "empty" "shop"]`)
 }
 
-func TestDefinitionsFromWindows(t *testing.T) {
-	const text = "{\r\n  \"queues\": [{\"name\": \"Größe 🐇\", \"durable\": true, \"arguments\": []}]\r\n}\r\n"
-	wide := func(order binary.AppendByteOrder, text string) (file []byte) {
-		for _, unit := range utf16.Encode([]rune(text)) {
-			file = order.AppendUint16(file, unit)
-		}
-		return file
-	}
-	for _, file := range [][]byte{
-		[]byte(text), []byte("\ufeff" + text), wide(binary.LittleEndian, "\ufeff"+text), wide(binary.BigEndian, "\ufeff"+text),
-		wide(binary.LittleEndian, text), wide(binary.BigEndian, text),
-	} {
-		_, d := imported(t, file, "")
-		require.Equal(t, admintest.AsImported(bourse.Queue{Name: "Größe 🐇"}), d.Declarations)
-	}
-}
-
 func TestDefinitionsRefused(t *testing.T) {
 	queue := func(arguments string) string {
 		return `{"queues":[{"name":"ok"},{"name":"q","arguments":{` + arguments + `}}]}`
@@ -190,12 +171,7 @@ func TestDefinitionsRefused(t *testing.T) {
 	}
 	for _, c := range []struct{ file, field, reason string }{
 		{" \r\n", "definitions", "are empty"},
-		{"{\n\"queues\": [{\"name\": \"Gr\xf6\xdfe\"}]}", "definitions", "Windows-1252: line 2, column 24"},
-		{"\xff\xfe\x00\x00{\x00\x00\x00", "definitions", "UTF-32"},
-		{"\xff\xfe{\x00}", "definitions", "UTF-16 and end in the middle"},
-		{"\xff\xfe{\x00\x3d\xd8", "definitions", "half a character"},
-		{"\x1f\x8b\x08", "definitions", "compressed"},
-		{"\x83t\x00", "definitions", "--format=json"},
+		{"\x1f\x8b\x08", "definitions", "save them as JSON in UTF-8"},
 		{"{\n \"queues\": [{},,]}", "definitions", "not JSON: line 2, column 16"},
 		{`{"queues":[]} {}`, "definitions", "not JSON"},
 		{`[{"name":"q"}]`, "definitions", "not those of RabbitMQ"},

@@ -7,7 +7,7 @@
 // # Files
 //
 //   - definitions.go: Read, Import and the limits
-//   - file.go, encoding.go: parsing a file into its top-level lists; UTF-8 and UTF-16
+//   - file.go: parsing a file into its top-level lists
 //   - table.go: typed access to the fields of one entry
 //   - vhost.go: selecting the virtual host, and its default queue type
 //   - import.go: the order of an import, the broker that it is for, and dangling references

@@ -1,6 +1,7 @@
 package definitions
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -8,9 +9,11 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"unicode/utf8"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/jsonc"
+	"github.com/boursemq/bourse/internal/credential"
 )
 
 // File is a definitions file whose syntax and limits are checked. Its entries are decoded one at a time, when they are used.
@@ -62,9 +65,12 @@ func Parse(r io.Reader) (*File, error) {
 	if len(text) > MaxBytes {
 		return nil, invalid("definitions", "have more than %d bytes", MaxBytes)
 	}
-	text, err = toUTF8(text)
-	if err != nil {
-		return nil, err
+	text = credential.Decode(text)
+	if !utf8.Valid(text) || bytes.IndexByte(text, 0) >= 0 {
+		return nil, invalid("definitions", "are not in UTF-8, or in UTF-16 with a byte order mark: save them as JSON in UTF-8")
+	}
+	if len(bytes.TrimSpace(text)) == 0 {
+		return nil, invalid("definitions", "are empty")
 	}
 	root, warnings, err := jsonc.Parse(text, jsonLimits)
 	if bad, ok := errors.AsType[*jsonc.Error](err); ok && bad.OverLimit {

@@ -203,7 +203,7 @@ var layout = map[string]struct {
 	"admin/internal/definitions": {tests: testModules, imports: []string{
 		"internal/rabbitmq/amqpargs", "internal/rabbitmq/amqpprop",
 		".", "internal/route", "internal/rabbitmq/amqpnote", "admin/internal/apijson", "admin/internal/jsonc", "internal/rabbitmq/amqpdefs",
-		"internal/server/users",
+		"internal/server/users", "internal/credential",
 		"internal/model",
 		"internal/rabbitmq/pcre",
 	}},
