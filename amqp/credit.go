@@ -9,29 +9,39 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// The queues behind one limit may be in different logs, so none of them can enforce it. Each gets credit for all the room that is left,
-// since nobody knows where the next message will arrive. When the room is used up, a source that still has credit revokes it: it suspends
-// its subscription, and returns what it has not sent as model.Unsent. It asks for credit again when an ack has made room.
+// One prefetch limit can cover several queues: all that a channel consumes, or all shards of a queue. They may be in different logs, so no
+// queue can enforce the limit. Dividing the limit among them would leave the client idle while one queue has a backlog and the others are
+// empty.
 //
-// A source that is alone under its limit never has to do any of this, and neither does an idle channel.
+// So each queue gets credit for all the room that is left under the limit, and the listener requeues what it cannot send. For example, a
+// channel with a prefetch of 1 consumes the queues A and B, through one source each:
+//
+//  1. Both queues get a credit of 1, and both deliver a message.
+//  2. The source of A sends its message to the client, which uses up the room.
+//  3. The source of B revokes its credit: it suspends its subscription, and requeues its message as model.Unsent, so that another consumer
+//     can get it. The source joins the channel's line, see qos.go.
+//  4. The client acks. B is first in the line, so its source gives it credit again.
+//
+// A source that is alone under its limit needs none of this, and neither does an idle channel.
 
-// A busy channel reaches its limit with every delivery, and revoking each time would multiply its commands. So a source revokes at
-// once only if it has not just done so.
+// A busy channel reaches its limit with every delivery, and each revocation costs commands in the log. So a source leaves a minimum
+// interval between revocations. Meanwhile an ack may make room, and the revocation is then unnecessary.
 const (
-	holdInterval  = 20 * time.Millisecond  // between revocations of a message, and so the longest that one is held
-	spareInterval = 200 * time.Millisecond // between revocations of credit that the queue has not used
+	holdInterval  = 20 * time.Millisecond  // if the source holds a message, which other consumers cannot get meanwhile
+	spareInterval = 200 * time.Millisecond // if the source only has unused credit
 )
 
-// callTurn is how long a source keeps its place in the line while its queue does not answer. It is also the backoff after a failed call.
+// A queue without a quorum does not answer calls, and its source would block all that are behind it in the line. So a source loses its
+// place after callTurn without an answer. callTurn is also the backoff after a failed call.
 const callTurn = 250 * time.Millisecond
 
-// credit is what a source has allowed its queue. connection.mu guards it.
+// credit is how many unacked deliveries a source allows its queue. connection.mu guards it.
 type credit struct {
 	window   int  // the prefetch in the queue; 0 while the subscription is suspended
 	prefetch int  // of the subscription, which resuming restores
 	offered  bool // there was room while the source had no credit, so it gets to look for a message
 
-	revoked   model.Instant // by the system clock, like due
+	revoked   model.Instant // the time of the last revocation; by the system clock, like due
 	due       model.Instant
 	stopTimer func() bool // nil unless a timer wakes the pump at due
 }
@@ -45,7 +55,7 @@ const (
 	sendHeld              // send the delivery that it holds
 	widen                 // give the queue more credit
 	revoke                // revoke all credit, and requeue all unsent messages
-	awaitRoom             // in the prefetch
+	awaitRoom             // wait for room under the prefetch limit
 	awaitOutput
 )
 
@@ -104,7 +114,8 @@ func (s *source) wantedWindowLocked(room int) int {
 	return min(s.unacked+max(room, 1), full)
 }
 
-// needsCreditLocked does not follow each ack: a source that has some credit gets more only when the whole limit is free for it.
+// needsCreditLocked reports whether s should give its queue more credit. Doing so after every ack would cost a command each time. So a
+// source that still has credit gets more only when the whole limit is free for it.
 func (s *source) needsCreditLocked(room int) bool {
 	want := s.wantedWindowLocked(room)
 	if want <= s.credit.window {
@@ -114,7 +125,7 @@ func (s *source) needsCreditLocked(room int) bool {
 	return s.credit.offered || room > 0 && (!s.hasCreditLocked() || want == s.consumer.fullWindowLocked())
 }
 
-// mayRevokeLocked reports whether the last revocation was at least interval ago. If not, the pump is woken when it is.
+// mayRevokeLocked reports whether the last revocation was at least interval ago. If not, a timer wakes the pump when the interval ends.
 func (s *source) mayRevokeLocked(interval time.Duration) bool {
 	c, credit := s.consumer.channel.conn, &s.credit
 	due := credit.revoked + model.Instant(interval)
@@ -194,7 +205,7 @@ func (s *source) revokeLocked() bool {
 	return true
 }
 
-// callLocked runs a call of the queue without the lock.
+// callLocked runs a call to the queue. The call may block, so the lock is released meanwhile.
 func (s *source) callLocked(call func() error) error {
 	c := s.consumer.channel.conn
 	if s.inLine { // a queue without a quorum must not hold up the channel's other queues
@@ -244,7 +255,7 @@ func (s *source) hasUnsent() bool {
 	return buffered || s.held.delivery != nil
 }
 
-// requeueUnsent returns those messages to the queue, as if they had never left it. s must be suspended.
+// requeueUnsent requeues the messages that the client has not got, without counting them as delivered. s must be suspended.
 func (s *source) requeueUnsent() {
 	s.requeueHeld()
 	backend.ConsumerOf(s.subscription).RequeueBuffered()

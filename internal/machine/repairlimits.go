@@ -5,18 +5,25 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Repair brings back messages that were acked behind a gap, and the gap may hide a purge or a raised limit. A queue may thus end up above
-// its length limits, and would evict messages that were never delivered. So the repaired backlog causes no eviction, and is not evicted.
+// A repair skips a corrupt part of the log, the gap. Messages that were acked after the gap can come back, and the gap may have held a
+// purge or a raised limit. So a repaired queue can be above its length limits, and eviction would then remove messages that were never
+// delivered.
+//
+// For example, a queue with MaxMessages 100 and DropHead has 80 messages, and the repair brings back 50 that were acked. The next publish
+// would evict 31 of the 130. To prevent that, the messages that a queue has after a repair neither count towards eviction nor are evicted.
+// The queue keeps all 130, and evicts only when it has more than 100 newer ones.
 
-// repairedBacklog is what is left of the messages that a queue had when it was repaired. It is the zero value if none is to be spared.
+// repairedBacklog counts what is left of the messages that a queue had when it was repaired. It is the zero value if no message is exempt
+// from eviction.
 type repairedBacklog struct {
-	below           uint64 // their numbers are lower than this
+	below           uint64 // the messages with a lower sequence number belong to it
 	messages, bytes int64
 }
 
-// limitRepaired adapts the limits of q to the end of the repair.
+// limitRepaired is called for each queue at the end of a repair. It exempts the backlog from eviction if q is above its limits, or has
+// limits and may have got messages back. It also empties the token bucket if deliveries may have gone unnoticed.
 func (s *Salvager) limitRepaired(q *Queue) {
-	if s.unmatched.mayHaveLeft(q, 0) && q.Def.Rate.Deliveries != 0 { // the deliveries behind the gap may have used all tokens
+	if s.unmatched.mayHaveLeft(q, 0) && q.Def.Rate.Deliveries != 0 { // unnoticed deliveries may have used all tokens
 		q.throttle.bucket = q.Def.Rate.BucketWith(0, s.M.Now)
 	}
 	messages, bytes := q.Length()
@@ -27,8 +34,8 @@ func (s *Salvager) limitRepaired(q *Queue) {
 	}
 }
 
-// sparedBelow returns the lowest number that q may evict. Before RulesOutages that is any, although evicting a repaired message makes no
-// room, so that one publish can evict them all.
+// sparedBelow returns the lowest sequence number that q may evict. Evicting a repaired message makes no room, since it does not count, so
+// one publish could evict them all. Logs from before RulesOutages did allow that, and must replay unchanged.
 func (q *Queue) sparedBelow() uint64 {
 	if !q.rules.sparesRepaired() {
 		return 0

@@ -11,6 +11,16 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
+// A queue assigns deliveries while a batch of commands is applied, under the replica lock. That must not wait for the program, which takes
+// deliveries at its own pace and on its own goroutines. So each consumer has a buffer between the two, under Consumer.mu. For example:
+//
+//  1. A batch delivers the tags 7, 8 and 9. They are collected in inSet.staged, which needs only the replica lock.
+//  2. Set.FlushLocked moves all three to the buffer, and wakes the listener.
+//  3. Take returns 7 and 8. The caller fails to read 7, and returns 8 with PutBack.
+//  4. The buffer now has 8 and 9. It is always sorted by tag, so that a binary search finds a delivery.
+//
+// For the queue, a delivery in the buffer is already unacked. So a consumer that pauses must requeue it, see RequeueBuffered.
+
 // deliveryOf converts an effect to a delivery whose times are on the broker's clock. ahead is the machine's Clock.Ahead.
 func (c *Consumer) deliveryOf(e *machine.Effect, ahead model.Instant) backend.Delivery {
 	staleAt := e.StaleAt
@@ -55,8 +65,8 @@ func (c *Consumer) bufferStaged() {
 
 func (c *Consumer) wake() { c.listener.Wake() }
 
-// Take moves up to limit deliveries from the buffer to dst, without blocking. Set.FlushLocked fills the buffer and wakes the listener.
-// Take is then called by a Work of package pool, a bourse.Subscription or a server. The ack or nack comes back through settle.go.
+// Take moves up to limit deliveries from the buffer to dst, without blocking. A Work of package pool, a bourse.Subscription or a server
+// calls it when the listener was woken. The ack or nack comes back through settle.go.
 func (c *Consumer) Take(dst []backend.Delivery, limit int) ([]backend.Delivery, error) {
 	m := c.merged.Load()
 	if c.credit != 0 {
@@ -149,8 +159,8 @@ func (c *Consumer) PutBack(ds []backend.Delivery) {
 	}
 }
 
-// putBack returns deliveries to the buffer that were popped and not handed to the caller. It sorts, because another goroutine may have put
-// back earlier ones.
+// putBack returns deliveries to the buffer that were taken but not used. Several goroutines may do so in any order, so it sorts the buffer
+// again. It drops the deliveries that have ended meanwhile.
 func (c *Consumer) putBack(rest []backend.Delivery) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -199,7 +209,7 @@ func (c *Consumer) RequeueBuffered() {
 			continue
 		}
 		life := c.session()
-		_, _ = c.log.Call(life, commandlog.Lazily, cmd.AppendTo) // wait now and then, so that other proposals get into the log
+		_, _ = c.log.Call(life, commandlog.Lazily, cmd.AppendTo) // a large buffer would otherwise crowd out other proposals
 		c.postIfLapsed(life.Err() != nil, cmd.AppendTo)
 	}
 }

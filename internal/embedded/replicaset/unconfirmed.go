@@ -16,13 +16,21 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// A node that closes without a quorum cannot commit its last acks, nor requeue its deliveries. It keeps those commands in its directory,
-// and its next start resends them. A queue that has requeued the deliveries by then finds them stale.
+// A node that closes without a quorum cannot commit its last acks, nor requeue its deliveries. If those commands were lost, finished jobs
+// would run again after an orderly shutdown. So the node keeps them in its directory, and resends them at its next start. For example, when
+// a cluster of three is stopped:
 //
-// The kept data has the startID of the broker, and then for each command the number of its group, its length and its bytes. The last
-// command may be the mark of the cluster. With waiverStart in place of the startID it has no commands, and is the waiver of
-// suspect.Probation for the next start.
+//  1. Nodes 1 and 2 close, which ends the quorum.
+//  2. A handler on node 3 finishes a job, and the ack cannot be committed.
+//  3. Node 3 closes, and keeps the ack.
+//  4. All nodes start. Node 3 resends the ack before it begins a new session, and the job does not run again.
+//
+// If the queue has requeued the delivery by then, the ack is stale and has no effect.
+//
+// The kept data begins with the startID of the broker. For each command follow the number of its group, its length and its bytes. The last
+// command may be that of clusterMark.
 
+// waiverStart in place of the startID means that the data has no commands, and is the waiver of suspect.Probation for the next start.
 const waiverStart = 0
 
 // keepingLog is the log of package replicate. The last three methods concern the whole node.
@@ -97,8 +105,9 @@ func (m *clusterNode) keepUnconfirmed() {
 	}
 }
 
-// clusterMark returns the record that ties kept commands to this cluster, or nil if the cluster has no ID. They name their session only by
-// its number, which another cluster has too. Earlier releases resend each record, so this one is a command without an effect.
+// clusterMark returns the record that ties kept commands to this cluster, or nil if the cluster has no ID. A command names its session only
+// by a number, so in another cluster it could settle an unrelated delivery. The record is a command without an effect, so it is harmless if
+// it is resent with the others.
 func (m *clusterNode) clusterMark() []byte {
 	cluster, ok := m.set.engine.(interface{ ClusterID() uint64 })
 	if !ok || cluster.ClusterID() == 0 {
@@ -138,11 +147,11 @@ func (m *clusterNode) LimitClose(ctx context.Context) (stop func() (cutShort boo
 	}
 }
 
-// resendKept proposes the commands that the previous broker has kept. This node must not have joined yet, since that would end their
-// session as if it had crashed.
+// resendKept proposes the commands that the previous broker has kept. A new join would end their session as if the node had crashed, so
+// resendKept must run before it.
 //
-// The node does not know the time of the cluster yet. So of the metadata group's commands it may use only a join: any other would tell a
-// new leader that some node has kept running, and the cluster would lose the time for which it was down.
+// The node does not know the cluster time yet. A new leader would take any command of the metadata group but a join as a sign that some
+// node has kept running, and the cluster time would then miss the downtime. So a join is the only such command that it may use.
 func (m *clusterNode) resendKept() {
 	log, ok := m.keeper()
 	if !ok {
@@ -159,7 +168,7 @@ func (m *clusterNode) resendKept() {
 	r := wire.NewReader(unmarked)
 	start := r.Uint64()
 	if start == waiverStart {
-		if log.Keep(nil) == nil { // a waiver that stays would outlast a crash
+		if log.Keep(nil) == nil { // if the file stayed, the start after a crash would get the waiver too
 			m.env.Suspects.Probation.Waive()
 		}
 		return
@@ -182,7 +191,7 @@ func (m *clusterNode) resendKept() {
 		m.resend(ctx, &r)
 	}
 	if m.env.Running.Err() == nil {
-		_ = log.Keep(nil) // a file that stays is stale
+		_ = log.Keep(nil) // if this fails, the next start resends stale commands, which is harmless
 	}
 }
 
