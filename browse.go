@@ -99,13 +99,19 @@ type BrowseOptions struct {
 	Since  Mark    // skip, without reading them, the messages that this Mark of the queue covers
 }
 
+// visible returns the backend without the parked messages that the user of a server in this process may not read; see backend.OnlyIn.
+func (b *Broker) visible(ctx context.Context) backend.Backend {
+	return backend.VisibleIn(b.guard.Shield(ctx), b.backend)
+}
+
 // browse is Browse without the name of the call in its errors.
 func (b *Broker) browse(ctx context.Context, queue string, opts BrowseOptions) iter.Seq2[*Browsed, error] {
 	return func(yield func(*Browsed, error) bool) {
 		r, err := opts.request(queue)
 		var page []backend.Browsed
+		visible := b.visible(ctx)
 		for err == nil && !r.Cursor.Done {
-			page, r.Cursor, err = b.backend.Browse(ctx, r, page[:0])
+			page, r.Cursor, err = visible.Browse(ctx, r, page[:0])
 			for i := 0; i < len(page) && err == nil; i++ {
 				if !yield(browsedOf(queue, &page[i])) || r.Limit == 1 {
 					return
@@ -181,7 +187,7 @@ func browsedOf(queue string, s *backend.Browsed) (*Browsed, error) {
 // with nil: ErrNotFound, ErrQueueGone, ErrClosed or ctx.Err().
 func (b *Broker) Peek(ctx context.Context, l Locator) (*Browsed, error) {
 	var m *Browsed
-	found, err := b.backend.Peek(ctx, l.plain())
+	found, err := b.visible(ctx).Peek(ctx, l.plain())
 	if err == nil {
 		m, err = browsedOf(l.Queue, &found)
 	}
@@ -205,7 +211,7 @@ func (b *Broker) Arrivals(ctx context.Context, queue, after string, limit int) (
 	if limit < 0 || limit > MaxArrivals {
 		err = engine.Invalid("limit", "is %d, want 0 to %d", limit, MaxArrivals)
 	} else {
-		found, err = b.backend.Arrivals(ctx, queue, after, limit)
+		found, err = b.visible(ctx).Arrivals(ctx, queue, after, limit)
 	}
 	if err != nil {
 		return Arrivals{}, errorf("arrivals of %.255q: %w", queue, err)
@@ -323,7 +329,7 @@ func (b *Broker) Edit(ctx context.Context, l Locator, change func(m *Message) er
 
 func (b *Broker) edit(ctx context.Context, l backend.Locator, change func(m *Message) error) error {
 	for {
-		now, err := b.backend.Peek(ctx, l)
+		now, err := b.visible(ctx).Peek(ctx, l)
 		switch {
 		case err != nil:
 			return withJobAdvice(err)
@@ -378,7 +384,7 @@ func (b *Broker) change(ctx context.Context, l backend.Locator, c backend.Change
 			return err
 		}
 	}
-	err := b.backend.Change(ctx, l, c)
+	err := b.visible(ctx).Change(ctx, l, c)
 	return withJobAdvice(err)
 }
 
@@ -399,7 +405,7 @@ func (b *Broker) refuseDeadLetter(ctx context.Context, l backend.Locator, what m
 	if l.Position.State == model.StateDelayed {
 		return nil
 	}
-	m, err := b.backend.Peek(ctx, l)
+	m, err := b.visible(ctx).Peek(ctx, l)
 	if errors.Is(err, ErrNotFound) {
 		return nil // The change itself says so.
 	}
@@ -451,7 +457,7 @@ func (b *Broker) findDeadLetter(ctx context.Context, queue string, filter backen
 	var missed error
 	for after := ""; ; {
 		s := jobsearch.Search{
-			Backend: b.backend, Topology: t, DeadLetterQueues: b.deadLetterQueuesIn(t),
+			Backend: b.visible(ctx), Topology: t, DeadLetterQueues: b.deadLetterQueuesIn(t),
 			Queues: []string{queue}, Filter: filter, LiveOnly: true,
 		}
 		page, err := s.Find(ctx, after, 1)

@@ -34,7 +34,7 @@ type GroupLimits struct {
 // GroupStats is LargestGroups for one message group. A group that has no messages is not an error: its figures are zero. With Queue.Shards
 // it reads the shard that the group is assigned to. A remote client needs the permission to publish to the queue or to consume from it.
 func (b *Broker) GroupStats(ctx context.Context, queue, group string) (GroupStats, error) {
-	g, err := b.backend.GroupStats(ctx, queue, group)
+	g, err := b.visible(ctx).GroupStats(ctx, queue, group)
 	if err != nil {
 		return GroupStats{}, errorf("statistics of the message group %.255q of %.255q: %w", group, queue, err)
 	}
@@ -51,7 +51,7 @@ func (b *Broker) GroupStats(ctx context.Context, queue, group string) (GroupStat
 // Errors: an *InvalidError, ErrNotFound, ErrLocked, ErrClosed, ErrNoQuorum or ctx.Err(); ErrOldMember or remote.ErrUnsupported if the
 // queue is on a node or a server of an earlier release.
 func (b *Broker) LargestGroups(ctx context.Context, queue string, n int) ([]GroupStats, error) {
-	largest, err := b.backend.LargestGroups(ctx, queue, n)
+	largest, err := b.visible(ctx).LargestGroups(ctx, queue, n)
 	if err != nil {
 		return nil, errorf("largest message groups of %.255q: %w", queue, err)
 	}
@@ -121,7 +121,7 @@ func (b *Broker) SetGroupLimits(ctx context.Context, queue, group string, l Grou
 //
 // It includes every change that was confirmed on any node before the call. Permission and errors are those of LargestGroups.
 func (b *Broker) ConfiguredGroups(ctx context.Context, queue, after string, n int) ([]GroupStats, error) {
-	page, err := b.backend.ConfiguredGroups(ctx, queue, after, n)
+	page, err := b.visible(ctx).ConfiguredGroups(ctx, queue, after, n)
 	if err != nil {
 		return nil, errorf("configured message groups of %.255q: %w", queue, err)
 	}

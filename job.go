@@ -208,7 +208,7 @@ func (b *Broker) findJobs(ctx context.Context, q *JobQuery) (jobsearch.Page, err
 	if err != nil {
 		return jobsearch.Page{}, err
 	}
-	s := jobsearch.Search{Backend: b.backend, Topology: t, DeadLetterQueues: b.deadLetterQueuesIn(t), Queues: q.Queues}
+	s := jobsearch.Search{Backend: b.visible(ctx), Topology: t, DeadLetterQueues: b.deadLetterQueuesIn(t), Queues: q.Queues}
 	s.Filter = backend.JobFilter{
 		ID: q.ID, Seq: q.Seq, Kind: q.Kind, GroupID: q.GroupID, Error: q.Error, Args: q.Args,
 		Since: jobsearch.InstantOf(q.Since), Until: jobsearch.InstantOf(q.Until),

@@ -426,7 +426,7 @@ func (b *Broker) Resume(ctx context.Context, queue string) error {
 // Purge permanently removes all ready and delayed messages of a queue, and returns their number when that is durable. Unacked messages
 // stay. Shards are purged separately, so after ErrUnknownOutcome only some of them may be purged.
 func (b *Broker) Purge(ctx context.Context, queue string) (int, error) {
-	n, err := b.backend.Purge(ctx, queue)
+	n, err := b.visible(ctx).Purge(ctx, queue)
 	if err != nil {
 		return 0, errorf("purge %.255q: %w", queue, err)
 	}

@@ -149,7 +149,7 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 	}
 	read, ctx := availability.NewReader(r.Context(), s.b)
 	req.read = read
-	req.ctx = ctx
+	req.ctx = viewOf(r).restrict(ctx)
 	defer req.read.Close()
 	defer s.clock.AfterFunc(requestTimeout, req.read.Close)()
 	response, err := found.serve(s, req)

@@ -21,13 +21,13 @@ func (s *server) findRecord(r *request) (bourse.JobRecord, error) {
 	case r.paramErr != nil:
 		return bourse.JobRecord{}, r.paramErr
 	case seq == 0:
-		return s.b.Job(r.searchContext(), queue, r.job)
+		return s.b.Job(r.ctx, queue, r.job)
 	case queue == "":
 		return bourse.JobRecord{}, apierror.Invalid("queue", "is required with seq, since each queue numbers its own jobs")
 	}
 	q := bourse.JobQuery{Queues: []string{queue}, ID: r.job, Seq: seq, Limit: 1}
 	for {
-		page, err := s.b.Jobs(r.searchContext(), q)
+		page, err := s.b.Jobs(r.ctx, q)
 		switch {
 		case err != nil:
 			return bourse.JobRecord{}, err
@@ -56,7 +56,7 @@ func (s *server) eraseRecord(r *request) (any, error) {
 	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
-	return nil, s.b.EraseJob(r.searchContext(), queue, r.job)
+	return nil, s.b.EraseJob(r.ctx, queue, r.job)
 }
 
 func (s *server) eraseHistory(r *request) (any, error) {

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"cmp"
-	"context"
 	"slices"
 	"strconv"
 	"strings"
@@ -59,11 +58,6 @@ type figureJSON struct {
 	Ran      apijson.Millis `json:"ran_ms"`
 }
 
-// searchContext restricts a search to the queues that the user may read. View.check relies on it.
-func (r *request) searchContext() context.Context {
-	return jobsearch.OnlyIn(r.ctx, viewOf(r.Request).reads)
-}
-
 func (s *server) searchJobs(r *request) (any, error) {
 	now := s.clock.Now()
 	search := newJobSearch(r, now)
@@ -93,7 +87,7 @@ func (s *server) searchJobs(r *request) (any, error) {
 	case selects:
 		list.Selected, page, err = s.selectJobs(r, search, action, after)
 	default:
-		page, err = search.Find(r.searchContext(), after, limit)
+		page, err = search.Find(r.ctx, after, limit)
 		list.Jobs = s.listJobs(r, search, page.Jobs, preview)
 	}
 	list.Next = page.Next
@@ -144,7 +138,7 @@ func newJobSearch(r *request, now time.Time) *jobSearch {
 // connect gives the search its broker.
 func (search *jobSearch) connect(r *request, b *bourse.Broker) (err error) {
 	broker := backend.PartsOf(b).Backend
-	search.Backend = broker
+	search.Backend = backend.VisibleIn(r.ctx, broker)
 	search.Topology, err = broker.CurrentTopology(r.ctx)
 	search.DeadLetterQueues = r.read.DeadLetterQueues()
 	return err
@@ -209,7 +203,7 @@ func (s *server) listJobs(r *request, search *jobSearch, jobs []backend.Job, pre
 }
 
 func countJobs(r *request, search *jobSearch) (_ []figureJSON, partial []string, _ error) {
-	figures, partial, err := search.Count(r.searchContext())
+	figures, partial, err := search.Count(r.ctx)
 	list := []figureJSON{}
 	for _, f := range figures {
 		list = append(list, figureJSON{f.Kind, f.State, f.Jobs, f.Failures, apijson.Millis(f.Ran)})

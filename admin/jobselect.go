@@ -80,7 +80,7 @@ func (s *server) selectJobs(r *request, search *jobSearch, action, after string)
 	}
 	search.LiveOnly = true
 	all := jobSelector{selectedJSON: selectedJSON{States: map[string]int{}, Parts: []*selectedPart{}}, action: action}
-	page, err := search.Visit(r.searchContext(), after, all.add)
+	page, err := search.Visit(r.ctx, after, all.add)
 	if err != nil {
 		return nil, page, err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -18,7 +19,7 @@ type View struct {
 	ReadOnly bool
 	// Reads, if not nil, reports whether the user may see the messages, jobs and groups of a queue. Flows and the messages of schedules
 	// can concern any queue, so they are then hidden. It implies ReadOnly, since a change could move messages to a queue that the user
-	// reads.
+	// reads. A message in bourse.ParkingQueue is also hidden unless Reads accepts the queue in which it died.
 	Reads func(queue string) bool
 	// User, if not empty, limits the lists of AMQP connections and of clients to those with this user name.
 	User string
@@ -55,6 +56,14 @@ func (s *server) readOnly(r *http.Request) bool {
 
 func (v View) reads(queue string) bool { return v.Reads == nil || v.Reads(model.DeclaredName(queue)) }
 
+// restrict returns the context for the calls of a request. Its searches skip the queues that v hides, and their parked messages.
+func (v View) restrict(ctx context.Context) context.Context {
+	if v.Reads == nil {
+		return ctx
+	}
+	return backend.OnlyIn(ctx, v.reads)
+}
+
 func (v View) sees(user string) bool { return v.User == "" || v.User == user }
 
 // routesWithoutMessages lists what View.Reads does not restrict. A route that is not listed is assumed to reveal messages.
@@ -67,7 +76,7 @@ var routesWithoutMessages = []string{
 func (v View) check(to *route, r *request) error {
 	switch {
 	case v.Reads == nil, slices.Contains(routesWithoutMessages, to.path):
-	case to.path == jobSearchPath, to.path == "job-records/{job}": // They check each queue that they read; see searchContext.
+	case to.path == jobSearchPath, to.path == "job-records/{job}": // They check each queue that they read; see restrict.
 	case !strings.HasPrefix(to.path, "queues/{name}/"), to.path == "queues/{name}/flows":
 		return apierror.New("denied", "this needs the permission to read all queues")
 	case !v.reads(r.name):

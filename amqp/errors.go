@@ -127,6 +127,9 @@ func exceptionOf(err error) *exception {
 	case errors.Is(err, backend.ErrStandby): // Clients take this code as a reason to reconnect.
 		e.code = connectionForced
 		e.reason = "another instance has taken over"
+	case errors.Is(err, backend.ErrDenied):
+		e.code = accessRefused
+		e.reason = strings.TrimPrefix(err.Error(), "bourse: ")
 	case errors.Is(err, bourse.ErrStorage):
 	case errors.Is(err, bourse.ErrDiskFull):
 		e.code = resourceError

@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
@@ -28,6 +29,10 @@ func (ch *channel) onGet(m *frame.Method) error {
 		return nil
 	} else if err != nil {
 		return r.explain(err)
+	}
+	if err := new(parkedCheck).check(c, d); err != nil {
+		backend.UnackedOf(d).Undo()
+		return err
 	}
 	out := prepare(d, ch.termsOfGet(&q), &account, nil)
 	account.Release()

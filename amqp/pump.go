@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
@@ -88,15 +89,26 @@ func (s *source) forward() {
 // end.
 func (s *source) takeLocked(ctx context.Context, account *outbound.Account) bool {
 	k, ch := s.consumer, s.consumer.channel
+	if s.refused {
+		return false
+	}
 	s.taking = true
 	ch.conn.mu.Unlock()
 	var out outgoing
 	d, err := s.subscription.Next(ctx)
 	if err == nil {
+		err = s.parked.check(ch.conn, d)
+	}
+	if err == nil {
 		out = prepare(d, k.terms, account, s.properties[:0])
 	}
 	account.Release()
-	alive := err == nil || s.survivesNext(ctx, err)
+	alive := err == nil
+	if !alive && (d != nil || errors.Is(err, backend.ErrDenied)) {
+		s.refuse(d, err)
+	} else if !alive {
+		alive = s.survivesNext(ctx, err)
+	}
 	ch.conn.mu.Lock()
 	s.taking = false
 	s.held = out

@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
 )
 
@@ -190,7 +191,7 @@ func (ch *channel) onQueuePurge(m *frame.Method) error {
 	}
 	ctx, cancel := ch.conn.call()
 	defer cancel()
-	n, err := ch.conn.broker.Purge(ctx, q.Name)
+	n, err := ch.conn.broker.Purge(backend.OnlyIn(ctx, ch.conn.access.Load().reads), q.Name)
 	if err == nil {
 		ch.answer(m, &frame.Method{ID: frame.QueuePurgeOk, Messages: count32(n)})
 	}

@@ -23,6 +23,9 @@ type source struct {
 	suspended bool // by suspendSources; owned by the reader
 	behind    bool // the pump has waited, so the next deliveries may have waited too; owned by the pump, like restarted
 	restarted bool // held has just got a new deadline
+	refused   bool // it has reached a message that the client may not have; owned by the pump, like parked
+
+	parked parkedCheck
 
 	properties [64]byte // memory for the properties of held; owned by the pump
 

@@ -29,6 +29,7 @@
 //   - within.go: waiting with a context for a call that takes none; saying why a wait has ended
 //   - query.go, stats.go: browsing and status; statistics and health
 //   - deadletterqueues.go: which queues receive dead letters
+//   - parkedaccess.go, parkedview.go: who may have a parked message; queries and changes that leave out the others
 //   - groupstats.go, groupcontrol.go: the statistics of message groups; their pauses and limits
 //   - maintenance.go: changing single messages, replaying dead letters, backup and compaction, changing the members
 //   - reservestop.go: the permission to stop a node

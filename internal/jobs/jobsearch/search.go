@@ -50,13 +50,6 @@ type Search struct {
 	stopped bool                           // visit has no more room
 }
 
-type allowedKey struct{}
-
-// OnlyIn returns a context whose searches read only the queues that allowed accepts. It is for a server that checks rights itself.
-func OnlyIn(ctx context.Context, allowed func(queue string) bool) context.Context {
-	return context.WithValue(ctx, allowedKey{}, allowed)
-}
-
 // InstantOf converts a time for a filter. Times far away would overflow.
 func InstantOf(t time.Time) model.Instant {
 	if t.IsZero() {
@@ -239,7 +232,7 @@ func (s *Search) ask(ctx context.Context, req backend.JobSearch) (backend.FoundJ
 		req.DiedIn = s.Queues
 	}
 	found, err := backend.FoundJobs{}, backend.ErrDenied
-	if allowed, limited := ctx.Value(allowedKey{}).(func(string) bool); !limited || allowed(req.Queue) {
+	if backend.MayRead(ctx, req.Queue) {
 		found, err = s.read(ctx, req)
 	}
 	hidden := errors.Is(err, backend.ErrDenied) || errors.Is(err, engine.ErrLocked) || errors.Is(err, engine.ErrNotFound) ||

@@ -92,6 +92,9 @@ func (c *session) claim(ctx context.Context, a protocol.Claiming) (got protocol.
 	if err == nil {
 		d.Consumer, got.States, err = c.backend.Claim(ctx, a.Claim, d)
 	}
+	if err == nil {
+		err = c.checkClaimed(ctx, &a.Claim, d.Consumer)
+	}
 	if err != nil {
 		c.unregister(d)
 		return got, err
@@ -114,6 +117,9 @@ func (c *session) claimGets(ctx context.Context, a *protocol.Claiming) (got prot
 	}
 	x.Lease = c.leaseOf(a.Secret, 0)
 	from, states, err := c.backend.Claim(ctx, *x, backend.Signal(nil))
+	if err == nil {
+		err = c.checkClaimed(ctx, x, from)
+	}
 	if err != nil {
 		return got, err
 	}

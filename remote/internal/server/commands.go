@@ -80,7 +80,7 @@ func (d *consumer) permits(cmd *protocol.Command) bool {
 	case protocol.OpExtendWaiting:
 		return canExtend(cmd.Pause)
 	case protocol.OpAckUpTo:
-		return cmd.Tag <= d.lastTag[0].Load() || d.hasOverlay.Load()
+		return cmd.Tag <= d.lastTag[0].Load() || d.hasOverlay.Load() && d.screen.hasShown(cmd.Tag)
 	case protocol.OpSetPrefetch:
 		return d.canSetPrefetch(cmd)
 	case protocol.OpSetWindow:

@@ -27,12 +27,13 @@ type consumer struct {
 	relayed bool          // it belongs to a client of the client
 	grace   time.Duration // what its client has said; see Grace
 
-	// These five fields do not change once ready is set.
+	// These six fields do not change once ready is set.
 	backend.Consumer
 	bodies backend.BodySource // the same consumer; nil if the backend is in another process
 	leased backend.Leased     // the same consumer; nil unless it has a lease
 	info   backend.ConsumerInfo
 	pulled *backend.Ticket // the only delivery of a Get, whose backend consumer all clients share
+	screen *screen         // nil unless each message needs a permission of its own
 	ready  bool            // guarded by session.mu
 	early  []event         // what a claimed consumer was told before it was ready; guarded by session.mu
 	intake intake
@@ -192,6 +193,7 @@ func (d *consumer) start() {
 	}
 	d.bodies, _ = d.Consumer.(backend.BodySource)
 	d.settings = d.info.Queue.Settings
+	d.screen = newScreen(d)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// There is no need to wake the sender, since the answer to this call does.
@@ -221,6 +223,9 @@ func (c *session) get(ctx context.Context, a protocol.Getting) (got protocol.Got
 			return m.Body, err
 		})
 	}
+	if err == nil {
+		err = d.checkPulled(ctx, a.Queue, &m, details.Deaths)
+	}
 	if err != nil {
 		c.unregister(d)
 		return got, err
@@ -247,6 +252,9 @@ func (c *session) get(ctx context.Context, a protocol.Getting) (got protocol.Got
 func (d *consumer) close(lost bool) error {
 	d.attaching.Lock()
 	defer d.attaching.Unlock()
+	if d.screen != nil && !d.closed.Load() && !d.screen.ended.Load() {
+		d.screen.closeLocked()
+	}
 	d.closed.Store(true)
 	switch {
 	case d.pulled != nil:

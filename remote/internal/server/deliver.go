@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"sync"
 	"time"
@@ -100,8 +101,13 @@ func (d *consumer) send() {
 	}
 	c, answered := d.s, d.answered.Swap(false)
 	d.sendEpoch()
+	if d.screen != nil {
+		d.screen.sending.Lock()
+		defer d.screen.sending.Unlock()
+		d.screen.resume()
+	}
 	slab, _ := slabs.Get().(*payload.Slab) // the pool holds nothing else
-	for sent := 0; !d.stopped && d.awaitedBytes == 0 && d.untaken.Load() < protocol.ConsumerWindow; {
+	for sent := 0; !d.stopped && d.awaitedBytes == 0 && d.untaken.Load() < protocol.ConsumerWindow && !d.screen.blocks(); {
 		if sent >= roundBytes || sent > 0 && c.link.Backlog() >= maxBacklog {
 			d.Wake()
 			break
@@ -119,7 +125,7 @@ func (d *consumer) send() {
 		slab.Rewind() // the link has a copy; reuse saves garbage collections, which scan the stacks of all clients
 	}
 	slabs.Put(slab)
-	if err := d.Err(); d.leased != nil && (errors.Is(err, backend.ErrSessionLost) || c.isNodeFailure(err)) {
+	if err := cmp.Or(d.Err(), d.screen.err()); d.leased != nil && (errors.Is(err, backend.ErrSessionLost) || c.isNodeFailure(err)) {
 		d.endReported = true
 		c.endCutOff()
 	} else if err != nil && !d.closed.Load() {
@@ -136,11 +142,23 @@ var slabs = sync.Pool{New: func() any { return new(payload.Slab) }}
 
 func (d *consumer) deliver(got *backend.Delivery, slab *payload.Slab) (bytes int) {
 	d.sendEpoch() // the consumer may just have become the active one
+	if d.screen != nil { // it may hold the message for longer than the caller's slab lasts
+		slab = &d.screen.slab
+		slab.Rewind()
+	}
 	var m model.Message
 	details, err := d.Read(got, slab, &m)
 	if err != nil && !errors.Is(err, backend.ErrUnreadable) {
 		return 1 // the delivery or the consumer has ended
 	}
+	if d.screen != nil && err == nil && !d.screen.admits(got, &m, details) {
+		return 1
+	}
+	return d.write(got, &m, details.Tag, protocol.Content{Deaths: details.Deaths, Err: err})
+}
+
+// write sends a delivery that has been read. tag is the public one.
+func (d *consumer) write(got *backend.Delivery, m *model.Message, tag uint64, content protocol.Content) (bytes int) {
 	d.lastTag[side(got.Overlay)].Store(max(got.Tag, d.lastTag[side(got.Overlay)].Load()))
 	c, headers := d.s, codec.EncodeHeaders(m.Headers)
 	var large *outbound.Body
@@ -152,7 +170,7 @@ func (d *consumer) deliver(got *backend.Delivery, slab *payload.Slab) (bytes int
 		got.StaleAt = 0
 	}
 	b := wire.AppendUvarint(c.link.Begin(protocol.FrameDelivery), d.id)
-	b = protocol.AppendDelivery(b, got, details.Tag, protocol.Content{Deaths: details.Deaths, Err: err}, &m, headers)
+	b = protocol.AppendDelivery(b, got, tag, content, m, headers)
 	if large == nil {
 		bytes = c.link.End(b)
 	} else {

@@ -18,6 +18,6 @@ func init() {
 		if err := c.mayUse(ctx, Consume, a.Queue); err != nil { // it shows GroupIDs, see groupstats.go
 			return nil, err
 		}
-		return c.backend.ConfiguredGroups(ctx, a.Queue, a.After, a.N)
+		return c.visible().ConfiguredGroups(ctx, a.Queue, a.After, a.N)
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -95,7 +96,11 @@ func (d *consumer) requeueUnsent() {
 	}
 	unsent, _ := d.Take(nil, math.MaxInt) // with credit there is no error
 	for i := range unsent {
-		d.Requeue(unsent[i].Ticket)
+		if d.screen != nil { // the client may not be entitled to it
+			backend.Unacked{Consumer: d.Consumer, Ticket: unsent[i].Ticket}.Undo()
+		} else {
+			d.Requeue(unsent[i].Ticket)
+		}
 	}
 }
 
@@ -103,7 +108,7 @@ func (d *consumer) requeueUnsent() {
 // count as delivered, nor against a rate.
 func (d *consumer) undoUnsent() {
 	d.ExemptUnsent(true)
-	defer d.ExemptUnsent(false)
+	defer d.ExemptUnsent(d.screen != nil)
 	_ = d.Suspend(true) // after an error the queue delivers nothing anyway
 	d.RequeueBuffered()
 }

@@ -77,9 +77,9 @@ func (d *consumer) awaitSent(ctx context.Context) error {
 	}
 }
 
-// reportSent ends awaitSent, unless d is in the wait queue.
+// reportSent ends awaitSent, unless d is in the wait queue, or waits for a permission.
 func (d *consumer) reportSent(sent *chan struct{}) {
-	if d.awaitedBytes == 0 {
+	if d.awaitedBytes == 0 && !d.screen.undecided() {
 		d.sent.Store(nil)
 		close(*sent)
 	}

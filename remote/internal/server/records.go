@@ -15,7 +15,7 @@ func init() {
 		if err := c.mayUse(ctx, Consume, s.Queue); err != nil {
 			return backend.FoundJobs{}, err
 		}
-		return c.backend.SearchJobs(ctx, s)
+		return c.visible().SearchJobs(ctx, s)
 	})
 	handleAction(protocol.EraseHistory, afterPublishes, func(c *session, ctx context.Context, e backend.Erasure) error {
 		if err := c.mayUse(ctx, Consume, e.Queue); err != nil {

@@ -37,6 +37,9 @@ func (c *session) reauthorize() {
 		if err := mayConsume(d.info.Queue.Name); err != nil {
 			revocations = append(revocations, func() { d.revoke(err) })
 		}
+		if d.screen != nil {
+			d.screen.renew()
+		}
 	}
 	for id, from := range inboxes {
 		if mayConsume(from.Info().Queue.Name) != nil {
