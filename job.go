@@ -288,8 +288,8 @@ func recordOf(j *backend.Job) JobRecord {
 	return r
 }
 
-// Status is the state or outcome of a job in one queue. Fields that do not apply to its State are zero and omitted from its JSON, so an
-// HTTP API can return it directly.
+// Status is the state or outcome of a job in one queue. Fields that do not apply to its State are zero and omitted from its JSON. It has
+// the job's errors and result, so show it only to the job's owner. Message.ID says which IDs a stranger can guess.
 type Status struct {
 	State JobState `json:"state"`
 	// Attempt counts the failed deliveries, plus the one that is running or that finished the job.
