@@ -118,8 +118,8 @@ type QueueStats struct {
 	Levels    []LevelStats  // by priority level, from 0; nil if there is only one
 
 	// Groups is the number of message groups with ready or delayed messages. LargestGroups lists the 10 largest of them, as
-	// Broker.LargestGroups does. In Stats, which covers all queues, it has only the largest one. The IDs are empty for a remote
-	// client that may not consume from the queue. A server or node of an earlier release reports no groups.
+	// Broker.LargestGroups does. In Stats, which covers all queues, it has only the largest one. A remote client that may not consume
+	// from the queue gets "(withheld by bourse)" for each ID. A server or node of an earlier release reports no groups.
 	Groups        int
 	LargestGroups []GroupStats
 	PausedGroups  int // message groups that Broker.PauseGroup has paused, with or without messages
@@ -405,7 +405,7 @@ type FlowStats struct {
 type FlowAttention struct {
 	Reason string // a flow.Attention
 	Flows  int    // how many; 0 for "no_consumer"
-	Flow   string // the ID of one of them; "" for a client without the permission Administer
+	Flow   string // the ID of one of them; withheld from a client without the permission Administer
 	Queue  string // for "no_consumer": the queue
 	Steps  int    // for "no_consumer": its active steps
 }
@@ -476,7 +476,7 @@ type PinnedMemory struct {
 	Use   string
 	Bytes int64  // in all queues of this process
 	Queue string // the queue with the largest share; "" for flows
-	Flow  string // the ID of the largest of the oldest 8,192 flows; "" for a client without the permission Administer
+	Flow  string // the ID of the largest of the oldest 8,192 flows; withheld from a client without the permission Administer
 }
 
 // convertEach converts the elements of a slice. An empty slice becomes nil.

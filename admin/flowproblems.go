@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // flowProblemTexts say, for each reason for attention, what is the matter with a flow and what to do.
@@ -24,19 +25,28 @@ var flowProblemTexts = map[flow.Attention]struct {
 	},
 }
 
+// flowID returns what v shows of the ID of a flow.
+func (v View) flowID(id string) string {
+	if v.Reads != nil {
+		model.Withhold(&id)
+	}
+	return id
+}
+
 // flowProblems reports the flows that need attention. stats may be nil.
-func flowProblems(stats *bourse.FlowStats, add func(problemJSON)) {
+func flowProblems(stats *bourse.FlowStats, view View, add func(problemJSON)) {
 	if stats == nil {
 		return
 	}
 	for _, a := range stats.Attention {
+		a.Flow = view.flowID(a.Flow)
 		subject := "A flow"
 		if a.Flow != "" {
 			subject = fmt.Sprintf("Flow %q", a.Flow)
 		}
 		if flow.Attention(a.Reason) == flow.AttentionNoConsumer {
 			text := fmt.Sprintf("%s has steps in queue %q, which has no consumer. Start a worker for that queue.", subject, a.Queue)
-			add(problemJSON{kind: problemFlowNoConsumer, Flow: a.Flow, Queue: a.Queue, Count: int64(a.Steps), Text: text})
+			add(problemJSON{kind: problemFlowNoConsumer, Flow: linkTo(a.Flow), Queue: a.Queue, Count: int64(a.Steps), Text: text})
 			continue
 		}
 		texts, known := flowProblemTexts[flow.Attention(a.Reason)]
@@ -49,6 +59,6 @@ func flowProblems(stats *bourse.FlowStats, add func(problemJSON)) {
 		if a.Flows > 1 {
 			text += fmt.Sprintf(" This concerns %d flows; list those that need attention.", a.Flows)
 		}
-		add(problemJSON{kind: texts.kind, Flow: a.Flow, Count: int64(a.Flows), Text: text})
+		add(problemJSON{kind: texts.kind, Flow: linkTo(a.Flow), Count: int64(a.Flows), Text: text})
 	}
 }

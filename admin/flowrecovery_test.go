@@ -153,7 +153,7 @@ func TestProblemsNameFlowsOnlyForAdministrators(t *testing.T) {
 	attention := inspect.Stats(t, near.b).Flows.Attention
 	require.Len(t, attention, 4)
 	for _, a := range attention {
-		assert.Empty(t, a.Flow, fmt.Sprint(a))
+		assert.Equal(t, "(withheld by bourse)", a.Flow, fmt.Sprint(a))
 	}
 	near.fails("denied", "", "POST /flows/held/retry")
 	near.fails("denied", "", "POST /flows/held/skip?step=a")

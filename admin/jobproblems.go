@@ -92,11 +92,7 @@ func (k problemKind) isOfJobs() bool {
 // jobProblemToJSON describes p, without what the view hides.
 func jobProblemToJSON(p bourse.JobProblem, view View) problemJSON {
 	if !view.reads(p.Queue) {
-		p.Job = ""
-		p.Group = ""
-		if p.Reason != model.ProblemOptionIgnored { // That detail only names an option and a setting.
-			p.Detail = ""
-		}
+		(*model.JobProblem)(&p).Withhold()
 	}
 	if view.User != "" { // The worker may be the connection of another user.
 		p.Worker = ""
@@ -118,8 +114,16 @@ func jobProblemToJSON(p bourse.JobProblem, view View) problemJSON {
 	return problemJSON{
 		kind: texts.kind, Kind: p.Reason, Severity: texts.kind.severity(), Text: text + ". " + texts.remedy + ".",
 		Queue: p.Queue, Count: int64(p.Count), Age: apijson.Age(p.Age),
-		JobKind: p.Kind, Worker: p.Worker, Job: p.Job, Group: p.Group,
+		JobKind: p.Kind, Worker: p.Worker, Job: linkTo(p.Job), Group: linkTo(p.Group),
 	}
+}
+
+// linkTo returns an ID for a field to which the web UI links. Only the text of a problem says that an ID is withheld.
+func linkTo(id string) string {
+	if id == model.Withheld {
+		return ""
+	}
+	return id
 }
 
 // jobProblemsToJSON describes the problems of one queue, the most severe first.
@@ -138,10 +142,10 @@ func outboxProblems(all []bourse.JobProblem, view View, add func(problemJSON)) {
 			continue
 		}
 		text := fmt.Sprintf("Committed jobs wait in an outbox, the first of them for %q", p.Queue)
-		if view.reads(p.Queue) {
-			text += fmt.Sprintf(": %q", p.Detail)
+		if !view.reads(p.Queue) {
+			p.Detail = model.Withheld
 		}
-		text += ". Run the relay in an instance that may publish there, or fix what holds the row."
+		text += fmt.Sprintf(": %q. Run the relay in an instance that may publish there, or fix what holds the row.", p.Detail)
 		add(problemJSON{kind: problemOutboxStalled, Text: text, Count: int64(p.Count), Age: apijson.Age(p.Age)})
 	}
 }

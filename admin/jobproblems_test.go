@@ -74,7 +74,8 @@ func TestViewHidesTheDetailsOfProblems(t *testing.T) {
 	require.Contains(t, open.text("problems.0.text"), `failing job (worker "w", group "g", job "j"): "no\nway". Fix`)
 	hidden := problemsIn(t, admin.View{User: "ann", Reads: func(string) bool { return false }}, p)
 	hidden.has(t, `{"problems.0.worker": null, "problems.0.job": null, "problems.0.group_id": null}`)
-	require.Contains(t, hidden.text("problems.0.text"), "failing job. Fix")
+	require.Contains(t, hidden.text("problems.0.text"),
+		`failing job (group "(withheld by bourse)", job "(withheld by bourse)"): "(withheld by bourse)". Fix`)
 }
 
 func TestErrorsThatDifferInNumbersAreOneCause(t *testing.T) {

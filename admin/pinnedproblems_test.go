@@ -18,7 +18,7 @@ func TestPinnedMemoryOfSuspendedJobs(t *testing.T) {
 			Queues: []bourse.QueueStats{{Name: "orders", Delayed: 9, Suspended: 9}, {Name: "reminders", Delayed: 9}},
 			Memory: bourse.MemoryStats{Limit: 100, Full: true},
 			Pinned: []bourse.PinnedMemory{{Use: "delayed", Queue: queue, Bytes: 90}},
-		}, func(p problemJSON) { text = p.Text })
+		}, View{}, func(p problemJSON) { text = p.Text })
 		require.Contains(t, text, advice)
 	}
 }

@@ -191,7 +191,7 @@ func (s *snapshot) problems(view View) (list []problemJSON, counts map[string]in
 			largest[p.kind] = slices.Insert(top[:min(len(top), maxProblemsOfKind-1)], at, p)
 		}
 	}
-	s.brokerProblems(add)
+	s.brokerProblems(view, add)
 	outboxProblems(s.stats.JobProblems, view, add)
 	ofJobs := jobProblemsByQueue(s.stats.JobProblems)
 	for _, q := range s.queues() {
@@ -276,7 +276,7 @@ func (q diagnosedQueue) countOf(kind problemKind) int64 {
 }
 
 // brokerProblems finds the problems that belong to no queue.
-func (s *snapshot) brokerProblems(add func(problemJSON)) {
+func (s *snapshot) brokerProblems(view View, add func(problemJSON)) {
 	st := &s.stats
 	if st.Disk.Problem != "" && st.Cluster.Node == 0 { // a node has it among the problems of the cluster
 		kind := problemDiskErrors
@@ -297,9 +297,9 @@ func (s *snapshot) brokerProblems(add func(problemJSON)) {
 	if slices.ContainsFunc(st.JobProblems, func(p bourse.JobProblem) bool { return p.Reason == model.ProblemNoLogin }) {
 		add(problemJSON{kind: problemNoLogin, Text: "Nobody can log in: " + amqpdefs.NoLoginCure + "."})
 	}
-	pinnedProblems(st, add)
+	pinnedProblems(st, view, add)
 	awaitedProblems(st, add)
-	flowProblems(st.Flows, add)
+	flowProblems(st.Flows, view, add)
 	if st.Cluster.Node != 0 && st.Cluster.Leader == 0 {
 		add(problemJSON{kind: problemNoLeader, Text: "This node knows no leader of the metadata group, so its data may be stale."})
 	}
@@ -364,7 +364,7 @@ var pinnedTexts = map[string]struct{ what, remedy string }{
 }
 
 // pinnedProblems reports the memory that consumers cannot free, once it takes half of the memory limit or publishers are blocked.
-func pinnedProblems(st *bourse.Stats, add func(problemJSON)) {
+func pinnedProblems(st *bourse.Stats, view View, add func(problemJSON)) {
 	var total int64
 	for _, p := range st.Pinned {
 		total += p.Bytes
@@ -384,6 +384,7 @@ func pinnedProblems(st *bourse.Stats, add func(problemJSON)) {
 			texts.what = "Delayed messages and suspended jobs"
 			texts.remedy = "Send the signals that the jobs await, store smaller values in their steps"
 		}
+		p.Flow = view.flowID(p.Flow)
 		var largest string
 		if p.Queue != "" {
 			largest = fmt.Sprintf("; queue %q has the most", p.Queue)
@@ -392,7 +393,7 @@ func pinnedProblems(st *bourse.Stats, add func(problemJSON)) {
 		}
 		text := fmt.Sprintf("%s take %d %% of Options.MemoryLimit, which consumers cannot free%s. %s, or raise the limit.",
 			texts.what, p.Bytes*100/max(st.Memory.Limit, 1), largest, texts.remedy)
-		add(problemJSON{kind: problemMemoryPinned, Use: p.Use, Queue: p.Queue, Flow: p.Flow, Count: p.Bytes, Text: text})
+		add(problemJSON{kind: problemMemoryPinned, Use: p.Use, Queue: p.Queue, Flow: linkTo(p.Flow), Count: p.Bytes, Text: text})
 	}
 }
 

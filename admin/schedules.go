@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/apijson"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 type scheduleJSON struct {
@@ -68,13 +69,17 @@ func (s *server) listSchedules(r *request) (any, error) {
 	list, err := s.schedulesToJSON(r, func(bourse.Schedule) bool { return true })
 	for i := range list {
 		m := &list[i].Settings.Message
+		if viewOf(r.Request).Reads != nil {
+			marked := (&model.Schedule{Name: list[i].Name}).WithheldMessage()
+			*m = publishToJSON(&bourse.Message{Exchange: m.Exchange, RoutingKey: m.RoutingKey, Headers: marked.Headers, Body: marked.Body})
+		}
+		if m.Headers[model.WithheldHeader] != nil {
+			continue
+		}
 		// The bodies are left out, because a thousand schedules may have 64 MiB of them.
 		m.Body = nil
 		m.BodyBase64 = nil
 		m.Properties = ""
-		if viewOf(r.Request).Reads != nil {
-			*m = publishJSON{fieldsJSON: fieldsJSON{Exchange: m.Exchange, RoutingKey: m.RoutingKey}, DeliveryMode: m.DeliveryMode}
-		}
 	}
 	return struct {
 		Now       apijson.Time   `json:"now"`

@@ -24,8 +24,10 @@
 // A client of package remote needs these, if its server has ServerOptions.Authorize:
 //
 //   - To add a step, Publish on its queue, and in a handler also Consume on the queue of the running step.
-//   - To continue or close a Batch, Publish on one of its queues. For a Batch without jobs, any queue counts.
+//   - To continue or close a Batch, Publish on each of its queues. For a Batch without jobs, any queue counts.
 //   - To read a flow or wait for it, Publish or Consume on one of its queues. A Replay of its dead letters needs that too.
+//   - To see the result or error of a step, that permission on the queue of the step, and for Reason.Error on each queue. Otherwise the
+//     text is "(withheld by bourse)". The worker of a callback, or of a step that follows others, gets all results of its flow.
 //   - For Cancel, Retry and Skip, Publish or Consume on each of its queues, but nothing on those that hold its dead letters.
 //
 // Deleted queues do not count, and a flow whose queues were all deleted needs Administer.

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -22,8 +23,7 @@ var (
 // Result returns the result of another step of the flow that d belongs to. It decodes JSON, as bourse.WithResult stores it; for another
 // encoding use Steps. The queues of a flow need no Queue.Status for results.
 //
-// Errors: ErrNoResult, ErrResultDropped, bourse.ErrNotFound if the flow has no such step or its retention is over, and those of
-// json.Unmarshal.
+// Errors: bourse.ErrNotFound if the flow has no such step or its retention is over, and those of StepStatus.Decode.
 func Result[R any](ctx context.Context, b *bourse.Broker, d *bourse.Delivery, step string) (r R, err error) {
 	f, err := flowOf(b, d)
 	if err != nil {
@@ -173,11 +173,17 @@ func (f *ownFlow) find(ctx context.Context, name string) (*StepStatus, error) {
 	return nil, errtext.Errorf("step %.255q of flow %q: %w", name, f.id, err)
 }
 
-// Decode unmarshals the JSON result of s into v. Errors: ErrNoResult, ErrResultDropped, and those of json.Unmarshal.
+var errResultWithheld = errtext.Errorf("%w: it needs Publish or Consume on the queue of that step; see ServerOptions.Authorize",
+	backend.ErrDenied)
+
+// Decode unmarshals the JSON result of s into v. Errors: ErrNoResult, ErrResultDropped, remote.ErrDenied if the server has withheld the
+// result, and those of json.Unmarshal.
 func (s *StepStatus) Decode(v any) error {
 	err := ErrNoResult
 	if s.ResultDropped {
 		err = ErrResultDropped
+	} else if string(s.Result) == model.Withheld {
+		err = errResultWithheld
 	} else if s.Result != nil {
 		err = json.Unmarshal(s.Result, v)
 	}

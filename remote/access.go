@@ -3,7 +3,8 @@ package remote
 // Action is what a client wants to do.
 type Action string
 
-// The actions. Every client that may connect can read the declarations, including the messages of schedules, and the statistics of queues.
+// The actions. Every client that may connect can read the declarations and the statistics of queues. Content that it may not see reads
+// "(withheld by bourse)".
 const (
 	// Connect is checked for each connection.
 	Connect Action = "connect"
@@ -13,7 +14,9 @@ const (
 	Publish Action = "publish"
 	// Consume is needed on a queue to subscribe, browse, purge, cancel, abort, promote, edit or replay, and on the source exchange of a
 	// binding. Together with Configure it is needed to change the DeadLetter of a queue or the Alternate of an exchange that exists. It
-	// allows Status. It is also needed to reschedule, to read or erase the history, and for LargestGroups and ConfiguredGroups.
+	// allows Status. It is also needed to reschedule, to read or erase the history, and for LargestGroups and ConfiguredGroups. It
+	// shows the messages of the schedules for that queue. A new queue or exchange needs it if the client could read its DeadLetter or
+	// Alternate. Backup needs it on every queue, and a delay queue on every queue behind its exchange.
 	Consume Action = "consume"
 	// Configure is needed on a queue, exchange or schedule to declare, update or delete it, on a queue or schedule to pause it, and on a
 	// schedule to run it, together with Publish on its target. Pausing or limiting a message group needs it on the queue.

@@ -52,7 +52,9 @@ func TestStuckHandlerOfAClient(t *testing.T) {
 		require.Equal(s, "hangs", atServer[0].Job)
 		require.Contains(s, atServer[0].Worker, "worker")
 		require.Equal(s, atServer, atWorker)
-		require.Equal(s, []bourse.JobProblem{{Reason: "handler_stuck", Queue: "q", Count: 1, Age: atServer[0].Age}}, atClient)
+		const withheld = "(withheld by bourse)"
+		want := bourse.JobProblem{Reason: "handler_stuck", Queue: "q", Job: withheld, Detail: withheld, Count: 1, Age: atServer[0].Age}
+		require.Equal(s, []bourse.JobProblem{want}, atClient)
 		brokertest.Elapse(time.Second)
 		require.Empty(s, jobProblems(s, s.b, "handler_stuck"))
 	})

@@ -237,7 +237,13 @@ func TestPermissions(t *testing.T) {
 		"prune": {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error {
 			return second(c.Reconcile(ctx, bourse.ReconcileOptions{Prune: true}))
 		}},
-		"backup":     {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error { return c.Backup(ctx, io.Discard) }},
+		"backup": {
+			needs{
+				administer, consume, queue(remote.Consume, "r"), queue(remote.Consume, "shards"),
+				queue(remote.Consume, bourse.ParkingQueue),
+			},
+			func(c *bourse.Broker, _ bourse.Locator) error { return c.Backup(ctx, io.Discard) },
+		},
 		"compact":    {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error { return c.Compact(ctx) }},
 		"disconnect": {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error { return c.Disconnect(ctx, "x") }},
 		"keep":       {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error { return c.CancelRemoval(ctx, 1) }},

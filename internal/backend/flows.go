@@ -136,7 +136,7 @@ func CheckStepMessage(m *model.Message, maxBodyBytes int, clock model.WallClock)
 	case m.Delay != 0:
 		return engine.Invalid("Message.Delay", "belongs to the step")
 	}
-	return m.Check(min(maxBodyBytes, MaxStepBodyBytes), clock)
+	return m.CheckToStore(min(maxBodyBytes, MaxStepBodyBytes), clock)
 }
 
 // CheckStepQueue returns an *InvalidError if a queue cannot have steps. A transient queue would lose them, and their flow would wait.

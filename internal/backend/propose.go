@@ -32,7 +32,7 @@ func CheckAtomic(ms []model.Message, maxBodyBytes int, clock model.WallClock) (b
 		return 0, engine.Invalid("Messages", "has %d messages, the limit is %d", len(ms), MaxAtomicMessages)
 	}
 	for i := range ms {
-		if err := ms[i].Check(maxBodyBytes, clock); err != nil {
+		if err := ms[i].CheckToStore(maxBodyBytes, clock); err != nil {
 			return 0, RefusedBy(ms, i, err)
 		}
 		bytes += int64(len(ms[i].Body))

@@ -8,10 +8,13 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/cron"
+	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 )
 
-func (b *Broker) checkMessage(m *model.Message) error { return m.Check(b.opts.MaxBodyBytes, b.Clock) }
+func (b *Broker) checkMessage(m *model.Message) error {
+	return m.CheckToStore(b.opts.MaxBodyBytes, b.Clock)
+}
 
 func (b *Broker) BodyLimit() int { return b.opts.MaxBodyBytes }
 
@@ -116,6 +119,9 @@ func (b *Broker) checkSchedules(ctx context.Context, ds []model.Declaration) err
 		s, ok := d.(model.Schedule)
 		if !ok {
 			continue
+		}
+		if s.HasWithheldMessage() {
+			return errtext.Errorf("%s: %w", s.Title(), model.WithheldError("Schedule.Message"))
 		}
 		if err := b.checkOverlapQueue(&s, ds); err != nil {
 			return err

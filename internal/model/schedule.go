@@ -158,8 +158,11 @@ func (d Schedule) Compare(have Schedule) error {
 	if len(f) == 0 && !bytes.Equal(d.AppendTo(nil), have.AppendTo(nil)) {
 		f.Add("Message", "another", "this") // a field that is not compared above
 	}
-	return f.Precondition(fmt.Sprintf("schedule %q", d.Name))
+	return f.Precondition(d.Title())
 }
+
+// Title names d in an error.
+func (d Schedule) Title() string { return fmt.Sprintf("schedule %q", d.Name) }
 
 // withSkipIfUnfinished shares a byte with Schedule.CatchUp.
 const withSkipIfUnfinished byte = 1 << 7

@@ -42,7 +42,7 @@ func (t *Topology) AppendFor(dst []byte, client model.Known) []byte {
 		return t.AppendTo(dst)
 	}
 	if !client.HasFeature(engine.FeatureTaggedState) {
-		t = t.withOriginalParking().withOverlappingSchedules()
+		t = t.withOriginalParking().ViewSchedules(func(s *model.Schedule) { s.SkipIfUnfinished = false })
 	}
 	return t.appendView(dst, view{settings: client.View, extended: client.HasFeature(engine.FeatureAMQPParity)})
 }

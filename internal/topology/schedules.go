@@ -1,8 +1,6 @@
 package topology
 
 import (
-	"fmt"
-
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
@@ -16,7 +14,7 @@ func (e *editor) addSchedule(d model.Schedule) error {
 		return d.Compare(have.Schedule)
 	}
 	if btree.Len(e.scheduleNames) >= e.limits.Schedules {
-		return route.TooMany(fmt.Sprintf("schedule %q", d.Name), e.limits.Schedules, "schedules")
+		return route.TooMany(d.Title(), e.limits.Schedules, "schedules")
 	}
 	e.putSchedule(d)
 	return nil
@@ -80,13 +78,13 @@ func (t *Topology) Schedules(yield func(*model.ScheduleDef) bool) {
 	btree.Ascend(t.scheduleNames, func(s named[*model.ScheduleDef]) bool { return yield(s.value) })
 }
 
-// withOverlappingSchedules returns t for a client that does not know Schedule.SkipIfUnfinished. The result must not be changed.
-func (t *Topology) withOverlappingSchedules() *Topology {
+// ViewSchedules returns t for a client, with copies of the schedules that change has altered. The result must not be changed.
+func (t *Topology) ViewSchedules(change func(*model.Schedule)) *Topology {
 	plain := *t
 	plain.scheduleNames = newScheduleNames()
 	for s := range t.Schedules {
 		def := *s
-		def.SkipIfUnfinished = false
+		change(&def.Schedule)
 		btree.ReplaceOrInsert(plain.scheduleNames, named[*model.ScheduleDef]{def.Name, &def})
 	}
 	return &plain

@@ -63,10 +63,23 @@ func (c *session) may(a Access) error {
 
 // mayUse checks the permission for an action on a queue, and that the queue is not exclusive to another client.
 func (c *session) mayUse(ctx context.Context, action Action, queue string) error {
+	t, err := c.backend.Topology(ctx)
+	if err != nil {
+		return err
+	}
+	return c.mayUseIn(t, action, queue)
+}
+
+func (c *session) mayUseIn(t *topology.Topology, action Action, queue string) error {
 	if err := c.may(Access{Action: action, Queue: queue}); err != nil {
 		return err
 	}
-	return c.checkLock(ctx, queue)
+	if action == Consume {
+		if err := c.mayReadDelayed(t, queue); err != nil {
+			return err
+		}
+	}
+	return c.checkLockIn(t, queue)
 }
 
 // permittedPool returns the queues of a claimed pool from which the client may consume. Otherwise any publisher could exceed the limits of

@@ -216,6 +216,8 @@ func permissionCases() []permissionCase {
 		needs(protocol.PublishAtomic, protocol.Transaction{Messages: []model.Message{toQ, toR}, First: first},
 			publish, queue(Publish, "r")),
 
+		needs(protocol.Backup, protocol.BackupPiece{Backup: 1, First: true, Abort: true}, administer, consume, queue(Consume, "r"),
+			queue(Consume, "s"), queue(Consume, "routed"), queue(Consume, bourse.ParkingQueue)),
 		needs(protocol.Browse, backend.BrowseRequest{Queue: "q"}, consume),
 		needs(protocol.Peek, at, consume),
 		needs(protocol.Mark, q, consume),
@@ -261,7 +263,7 @@ func permissionCases() []permissionCase {
 			configure),
 		needs(protocol.Declare, declared(deadLetters("new", toX)), queue(Configure, "new"), exchange(Publish, "x")),
 		needs(protocol.Declare, declared(deadLetters("any", model.DeadLetter{DefaultExchange: true})),
-			queue(Configure, "any"), administer),
+			queue(Configure, "any"), queue(Consume, "any"), administer),
 		needs(protocol.Declare, declared(route.Exchange{Name: "new", Alternate: "x"}), exchange(Configure, "new"), exchange(Publish, "x")),
 		needs(protocol.Declare, declared(binding), exchange(Consume, "x"), publish),
 		needs(protocol.Declare, declared(route.Binding{Exchange: "x", Destination: "y"}), exchange(Consume, "x"), exchange(Publish, "y")),
@@ -290,7 +292,6 @@ func permissionCases() []permissionCase {
 		needs(protocol.Delete, deleted(model.Settings{Name: "routed"}), queue(Configure, "routed")),
 
 		needs(protocol.Compact, none, administer),
-		needs(protocol.Backup, protocol.BackupPiece{Backup: 1, First: true, Abort: true}, administer),
 		needs(protocol.Disconnect, protocol.Client{ID: "other"}, administer),
 		administers(protocol.CancelRemoval, protocol.Node{Node: 1}),
 		administers(protocol.RemoveNode, protocol.Node{Node: 1}),

@@ -26,6 +26,11 @@ func (c *session) backupPiece(ctx context.Context, a protocol.BackupPiece) ([]by
 	if err := c.may(Access{Action: Administer}); err != nil {
 		return nil, err
 	}
+	if a.First {
+		if err := c.mayConsumeAll(ctx); err != nil {
+			return nil, errtext.Errorf("a backup has the messages of all queues: %w", err)
+		}
+	}
 	b, err := c.findBackup(a)
 	if err != nil {
 		return nil, err
@@ -48,6 +53,22 @@ func (c *session) backupPiece(ctx context.Context, a protocol.BackupPiece) ([]by
 		delete(c.backups, a.Backup)
 	}
 	return piece[:n], err
+}
+
+func (c *session) mayConsumeAll(ctx context.Context) error {
+	if c.Authorize == nil {
+		return nil
+	}
+	t, err := c.backend.Topology(ctx)
+	if err != nil {
+		return err
+	}
+	for def := range t.AllNamed {
+		if err := c.may(Access{Action: Consume, Queue: def.Name}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (c *session) findBackup(a protocol.BackupPiece) (*backup, error) {

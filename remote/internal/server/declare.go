@@ -18,11 +18,11 @@ import (
 func init() {
 	handleAction(protocol.Declare, afterPublishes, func(c *session, ctx context.Context, a protocol.Declarations) error {
 		return c.declare(ctx, a.All, func(ctx context.Context) error {
-			ds, err := c.complete(ctx, topology.ToDeclare, a.All)
+			ds, access, err := c.prepare(ctx, topology.ToDeclare, a.All)
 			if err != nil {
 				return err
 			}
-			return c.matchingCatchUp(ctx, ds, c.backend.Declare)
+			return access.withholdInError(c.matchingCatchUp(ctx, ds, c.backend.Declare), ds)
 		})
 	})
 	handleAction(protocol.Update, afterPublishes, (*session).update)
@@ -69,6 +69,11 @@ func (c *session) mayChangeAll(ctx context.Context, ds []model.Declaration, remo
 			return err
 		}
 	}
+	if !removes {
+		if err := c.mayDivert(ctx, ds); err != nil {
+			return err
+		}
+	}
 	return c.checkLocks(ctx, ds)
 }
 
@@ -82,11 +87,11 @@ func (c *session) update(ctx context.Context, a protocol.Declarations) error {
 			if err := c.mayRedirect(ctx, a.All); err != nil {
 				return err
 			}
-			ds, err := c.complete(ctx, topology.ToUpdate, a.All)
+			ds, access, err := c.prepare(ctx, topology.ToUpdate, a.All)
 			if err != nil {
 				return err
 			}
-			return c.backend.Update(ctx, ds[0])
+			return access.withholdInError(c.backend.Update(ctx, ds[0]), ds)
 		}
 	}
 	return engine.Invalid("Declaration", "is not one Queue or Schedule")
@@ -104,20 +109,35 @@ func (c *session) reconcile(ctx context.Context, a protocol.Reconciling) (done m
 		if err := c.mayRedirect(ctx, a.All); err != nil {
 			return err
 		}
-		ds, err := c.complete(ctx, topology.ToDeclare, a.All)
+		ds, access, err := c.prepare(ctx, topology.ToDeclare, a.All)
 		if err != nil {
 			return err
 		}
 		done, err = c.backend.Reconcile(ctx, a.Options, ds)
-		return err
+		access.withholdInChanges(done.Differences, a.All)
+		return access.withholdInError(err, ds)
 	})
 	return done, err
 }
 
-// complete returns a copy of ds, with the fields of the existing declarations that the client does not know.
+// prepare returns a copy of ds with all that the client cannot see of them, and what the client may see in the outcome of its call.
+func (c *session) prepare(
+	ctx context.Context, purpose topology.Purpose, ds []model.Declaration,
+) (_ []model.Declaration, access scheduleAccess, err error) {
+	ds, err = c.restoreMessages(ctx, ds)
+	if err == nil {
+		ds, err = c.complete(ctx, purpose, ds)
+	}
+	if err == nil {
+		access, err = c.currentScheduleAccess(ctx)
+	}
+	return ds, access, err
+}
+
+// complete returns ds with the fields of the existing declarations that the client does not know.
 func (c *session) complete(ctx context.Context, purpose topology.Purpose, ds []model.Declaration) ([]model.Declaration, error) {
 	if c.known.All() {
-		return slices.Clone(ds), nil
+		return ds, nil
 	}
 	// A node of a cluster may not know the latest declarations yet. A dry run makes it catch up. A cluster that is too old for a dry run
 	// cannot have such fields, and a full disk must not prevent a deletion.
@@ -140,12 +160,27 @@ func (c *session) check(ctx context.Context, a protocol.Declarations) error {
 	if err := c.checkLocks(ctx, a.All); err != nil {
 		return err
 	}
-	err := c.matchingCatchUp(ctx, a.All, c.backend.Check)
+	access, err := c.currentScheduleAccess(ctx)
+	if err != nil {
+		return err
+	}
+	if err := access.mayCompare(a.All); err != nil {
+		return err
+	}
+	ds, err := c.restoreMessages(ctx, a.All)
+	if err != nil {
+		return err
+	}
+	return access.withholdInError(c.compare(ctx, ds), ds)
+}
+
+func (c *session) compare(ctx context.Context, ds []model.Declaration) error {
+	err := c.matchingCatchUp(ctx, ds, c.backend.Check)
 	mismatch := errors.Is(err, engine.ErrPrecondition) || errors.Is(err, engine.ErrNotFound)
 	if !mismatch || c.known.All() { // A match needs no quorum, so it must not wait for complete.
 		return err
 	}
-	ds, err := c.complete(ctx, topology.ToFind, a.All)
+	ds, err = c.complete(ctx, topology.ToFind, ds)
 	if err != nil {
 		return err
 	}
@@ -218,8 +253,10 @@ func (c *session) currentTopology(ctx context.Context, a protocol.TopologyQuery)
 	}
 	u.Version = cache.version
 	cache.mu.Unlock()
+	withheld := c.scheduleAccess(t).withheld()
+	u.Version = versionWithout(u.Version, withheld)
 	if u.Version != a.Have {
-		u.Encoded = t.AppendFor(nil, c.known)
+		u.Encoded = withoutMessages(t, withheld).AppendFor(nil, c.known)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

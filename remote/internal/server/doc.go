@@ -30,8 +30,9 @@
 //   - jobs.go: waiting for a job, its progress, and finished jobs
 //   - journal.go: the journals and signals of durable jobs
 //   - records.go: the records of jobs, and large values
-//   - flows.go: the calls of package flow
+//   - flows.go, flowcontent.go: the calls of package flow; who sees the results and errors of steps
 //   - declare.go, exclusive.go: calls on the topology; exclusive queues
+//   - schedules.go: withholding the messages of schedules, and putting them back
 //   - consumer.go, deliver.go: attaching and closing consumers; sending their deliveries and events
 //   - idle.go: telling a client that a consumer has no unacked deliveries
 //   - commands.go, consumercalls.go: what a consumer may do, without an answer and with one
@@ -43,5 +44,6 @@
 //   - operator.go: the limited session of the CLI at a node that has had no majority yet
 //   - backup.go: sending a backup in pieces
 //   - access.go, revoke.go: permissions; ending what has lost its permission
+//   - detours.go: the permissions for delay queues, and for new routes of dead letters
 //   - userid.go: the AMQP user-id of a message
 package server

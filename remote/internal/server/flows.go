@@ -35,16 +35,33 @@ func init() {
 		}
 		return c.backend.SkipStep(ctx, s)
 	})
-	handle(protocol.Flow, largeResult, func(c *session, ctx context.Context, q backend.FlowQuery) (backend.FlowReport, error) {
-		return c.mayUseFlow(ctx, backend.FlowQuery{ID: q.ID, Steps: q.Steps, Activities: q.Activities}, false)
-	})
+	handle(protocol.Flow, largeResult, (*session).flow)
 	handle(protocol.WaitFlow, asWatch, (*session).waitFlow)
 	handle(protocol.ListFlows, largeResult, func(c *session, ctx context.Context, q backend.FlowsQuery) (backend.FlowsPage, error) {
 		page, err := c.backend.ListFlows(ctx, q)
 		access := c.flowAccess(ctx)
 		page.Flows = slices.DeleteFunc(page.Flows, func(f backend.FlowReport) bool { return access.check(f.Names, false) != nil })
+		for i := range page.Flows {
+			access.withholdReason(&page.Flows[i])
+		}
 		return page, err
 	})
+}
+
+func (c *session) flow(ctx context.Context, q backend.FlowQuery) (backend.FlowReport, error) {
+	access := c.flowAccess(ctx)
+	report, err := c.backend.Flow(ctx, backend.FlowQuery{ID: q.ID, Steps: q.Steps, Activities: q.Activities})
+	if err == nil {
+		err = access.check(report.Names, false)
+	}
+	if err == nil {
+		err = c.withholdSteps(ctx, &report, access)
+	}
+	if err != nil {
+		return backend.FlowReport{}, err
+	}
+	access.withholdReason(&report)
+	return report, nil
 }
 
 func (c *session) waitFlow(ctx context.Context, q backend.FlowQuery) (backend.FlowReport, error) {
@@ -53,16 +70,18 @@ func (c *session) waitFlow(ctx context.Context, q backend.FlowQuery) (backend.Fl
 		return before, err
 	}
 	report, err := c.backend.Flow(ctx, backend.FlowQuery{ID: q.ID, Wait: true})
+	access := c.flowAccess(ctx)
 	if err == nil {
 		names := report.Names
 		if report.Flow.Number == before.Flow.Number { // it may have ended because its queues were deleted
 			names = slices.Concat(before.Names, names)
 		}
-		err = c.flowAccess(ctx).check(names, false)
+		err = access.check(names, false)
 	}
 	if err != nil {
 		return backend.FlowReport{}, err
 	}
+	access.withholdReason(&report)
 	return report, nil
 }
 
@@ -130,16 +149,22 @@ func (c *session) mayAddSteps(ctx context.Context, a *backend.FlowAddition) erro
 	case len(have.Names) == 0 && len(a.Messages) > 0:
 		return nil
 	}
-	return c.newFlowAccess(ctx, func(queue string) error { return c.may(Access{Action: Publish, Queue: queue}) }).check(have.Names, false)
+	// The worker of a new step gets the results of all queues of the flow. With AMQPRules, Publish alone says nothing about those.
+	consumes := func(m model.Message) bool { return c.may(Access{Action: Consume, Queue: m.RoutingKey}) == nil }
+	if c.AMQPRules && slices.ContainsFunc(a.Messages, consumes) {
+		if err := c.flowAccess(ctx).check(have.Names, true); err != nil {
+			return err
+		}
+	}
+	publishes := func(queue string) error { return c.may(Access{Action: Publish, Queue: queue}) }
+	return c.newFlowAccess(ctx, publishes).check(have.Names, true)
 }
 
 // mayRunStep checks that the client may consume from the queue of the only step in r.
 func (c *session) mayRunStep(ctx context.Context, r *backend.FlowReport, name string) error {
 	var queue string
 	if len(r.Page.Steps) > 0 {
-		if at := slices.Index(r.Flow.Queues, r.Page.Steps[0].Queue); at >= 0 {
-			queue = r.Names[at]
-		}
+		queue = queueOfStep(r, &r.Page.Steps[0])
 	}
 	if queue != "" {
 		return c.may(Access{Action: Consume, Queue: queue})
@@ -170,8 +195,8 @@ func (c *session) newFlowAccess(ctx context.Context, mayUse func(queue string) e
 	}
 }
 
-// check returns nil if the client may use one of the queues of a flow, or all of them. One is enough to read a flow, since the worker of
-// one step reads the results of steps in other queues. The name of a deleted queue is not known any more, so it grants nothing.
+// check returns nil if the client may use one of the queues of a flow, or all of them. The name of a deleted queue is not known any more,
+// so it grants nothing.
 func (f flowAccess) check(names []string, all bool) (denied error) {
 	if len(names) == 0 { // an empty batch has no queue, but its submitter still starts it and waits for it
 		return f.anyQueue()

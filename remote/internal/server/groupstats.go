@@ -26,28 +26,23 @@ func init() {
 	})
 }
 
-// hideGroupIDs empties the IDs in the statistics of a queue, unless the client may consume from it. Any client may read the figures.
+// hideGroupIDs withholds the IDs in the statistics of a queue, unless the client may consume from it. Any client may read the figures.
 func (c *session) hideGroupIDs(ctx context.Context, stats *backend.QueueStats) {
 	if listsGroups(stats) && c.mayUse(ctx, Consume, stats.Name) != nil {
 		eraseGroupIDs(stats)
 	}
 }
 
-// hideProblemDetails empties what comes from messages, unless the client may consume from their queue. The name of a worker describes a
-// client, so it needs the same permission as the list of clients.
+// hideProblemDetails withholds what comes from messages, unless the client may consume from their queue. The name of a worker describes
+// a client, so it needs the same permission as the list of clients.
 func (c *session) hideProblemDetails(ctx context.Context, problems []model.JobProblem) {
 	for i := range problems {
 		p := &problems[i]
 		if p.Worker != "" && c.may(Access{Action: Administer}) != nil {
 			p.Worker = ""
 		}
-		if c.mayUse(ctx, Consume, p.Queue) == nil {
-			continue
-		}
-		p.Job = ""
-		p.Group = ""
-		if p.Reason != model.ProblemOptionIgnored { // that detail only names an option and a setting
-			p.Detail = ""
+		if c.mayUse(ctx, Consume, p.Queue) != nil {
+			p.Withhold()
 		}
 	}
 }
@@ -64,7 +59,7 @@ func listsGroups(stats *backend.QueueStats) bool {
 func eraseGroupIDs(stats *backend.QueueStats) {
 	stats.LargestGroups = slices.Clone(stats.LargestGroups) // a proxy keeps the list for other callers
 	for i := range stats.LargestGroups {
-		stats.LargestGroups[i].ID = ""
+		stats.LargestGroups[i].ID = model.Withheld
 	}
 	for i := range stats.Shards {
 		eraseGroupIDs(&stats.Shards[i])

@@ -24,7 +24,7 @@ func TestStatisticsHideGroupIDs(t *testing.T) {
 	withGuardedClient(t, func(c *guardedClient) {
 		require.NoError(t, c.b.Declare(c.Context(), bourse.Queue{Name: "a", Shards: 1}))
 		require.NoError(t, c.b.Publish(c.Context(), bourse.Message{RoutingKey: "a", GroupID: "tenant"}))
-		for _, want := range []string{"tenant", ""} {
+		for _, want := range []string{"tenant", model.Withheld} {
 			one, err := ask(c, protocol.QueueStats, protocol.Queue{Queue: "a"})
 			require.NoError(t, err)
 			require.Equal(t, want, one.Shards[0].LargestGroups[0].ID)
@@ -54,7 +54,7 @@ func TestStatisticsHideTheDetailsOfProblems(t *testing.T) {
 			_, err := ask(c, protocol.QueueStats, protocol.Queue{Queue: "a"})
 			require.NoError(t, err)
 		}
-		for _, want := range []string{"job tenant secret", "  "} {
+		for _, want := range []string{"job tenant secret", model.Withheld + " " + model.Withheld + " " + model.Withheld} {
 			all, err := ask(c, protocol.Stats, protocol.None{})
 			require.NoError(t, err)
 			i := slices.IndexFunc(all.JobProblems, func(p model.JobProblem) bool { return p.Reason == model.ProblemGroupBlocked })

@@ -124,7 +124,11 @@ func (c *session) publish(with *submitter, q queuedPublish) error {
 	if in.Err() != nil {
 		return link.Violation("malformed publish")
 	}
-	if err := c.mayPublish(&d.m); err != nil {
+	err := c.mayPublish(&d.m)
+	if err == nil && d.m.HasWithheldBody() {
+		err = c.restoreRun(&d.m)
+	}
+	if err != nil {
 		d.Published(model.Acceptance{}, backend.PublishError(&d.m, err))
 	} else if !c.queueBlocked(&d, false) && !c.submit(with, &d, false) {
 		c.queueBlocked(&d, true)

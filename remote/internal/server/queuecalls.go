@@ -92,10 +92,10 @@ func init() {
 				stats.Offsite.Problem = "the backup to a bucket has a problem; the log of the server has the cause"
 			}
 			for i := range stats.Pinned {
-				stats.Pinned[i].Flow = ""
+				model.Withhold(&stats.Pinned[i].Flow)
 			}
 			for i := 0; stats.Flows != nil && i < len(stats.Flows.Attention); i++ {
-				stats.Flows.Attention[i].Flow = ""
+				model.Withhold(&stats.Flows.Attention[i].Flow)
 			}
 		}
 		return stats, nil
