@@ -294,7 +294,10 @@ const (
 	// DeadLetterHead is DropHead, but guarantees that evicted messages are dead-lettered. DeadLetter must have an Exchange or RoutingKey.
 	DeadLetterHead
 	// Block applies backpressure: publishes wait for room in FIFO order. Publish gives up when its context ends, while the Confirm of
-	// PublishAsync stays pending until there is room. A handler that publishes to its own queue may wait for itself.
+	// PublishAsync stays pending until there is room.
+	//
+	// A handler does not wait for room that only its own Work can make: what it publishes with its context then exceeds the limit. So
+	// does AckAndPublish to the delivery's own queue.
 	Block
 )
 
