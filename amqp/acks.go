@@ -74,7 +74,8 @@ func (ch *channel) onRecover(m *frame.Method) error {
 		} else if u.retriesAtTail() {
 			how = retry
 		}
-		first = cmp.Or(first, ch.apply(u, how))
+		err := ch.apply(u, how) // also after an error, since no other call settles u
+		first = cmp.Or(first, err)
 	}
 	ch.closeIdleSources(all)
 	return first

@@ -78,7 +78,9 @@ func (l *groupLog[M]) close() error {
 	l.work.Signal()
 	l.mu.Unlock()
 	<-l.stopped
-	return cmp.Or(l.err, l.file.Close(), os.Remove(l.file.Name()))
+	closeErr := l.file.Close()
+	removeErr := os.Remove(l.file.Name())
+	return cmp.Or(l.err, closeErr, removeErr)
 }
 
 // startOver puts the next batch at the beginning of the file.

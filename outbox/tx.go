@@ -113,7 +113,10 @@ func (t *Tx) Publish(ctx context.Context, m bourse.Message) error {
 func (t *Tx) add(ctx context.Context, m *bourse.Message) (id string, err error) {
 	b := t.box
 	rowID := newRowID()
-	if err := cmp.Or(checkTransaction(t.tx), b.prepare(m, hex.EncodeToString(rowID))); err != nil {
+	if err := checkTransaction(t.tx); err != nil {
+		return "", err
+	}
+	if err := b.prepare(m, hex.EncodeToString(rowID)); err != nil {
 		return "", err
 	}
 	if err := b.insert(ctx, t.tx, b.withOrigin(rowID, m), m, encode(m), b.nowMicros()); err != nil {

@@ -2,7 +2,6 @@ package storage
 
 import (
 	"bufio"
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -281,8 +280,8 @@ func filling(content []byte) func(File) error {
 
 func (d *directory) removeDurably(name string) error {
 	err := d.Remove(d.join(name))
-	if errors.Is(err, fs.ErrNotExist) {
-		err = nil
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
-	return cmp.Or(err, d.sync())
+	return d.sync()
 }

@@ -77,7 +77,10 @@ func (b *Broker) Reconcile(ctx context.Context, opts backend.ReconcileOptions, d
 func (b *Broker) checkReconcile(ctx context.Context, opts backend.ReconcileOptions, ds []model.Declaration) ([]model.Declaration, error) {
 	err := b.CheckOpen()
 	if err == nil {
-		err = cmp.Or(ctx.Err(), b.Replicas.AwaitCurrent(ctx))
+		err = ctx.Err()
+	}
+	if err == nil {
+		err = b.Replicas.AwaitCurrent(ctx)
 	}
 	if err == nil {
 		err = b.checkPlacement(ctx, ds)

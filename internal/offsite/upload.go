@@ -245,7 +245,8 @@ func (u *Uploader) upload(ctx context.Context, closing bool) (closed bool, _ err
 		err = fmt.Errorf("the log has no record after sequence %d", s.cursor.Next-1)
 	}
 	if err != nil {
-		return false, cmp.Or(failed, u.afterReadError(ctx, err))
+		err = u.afterReadError(ctx, err) // the gap needs a base even if the fsync has failed too
+		return false, cmp.Or(failed, err)
 	}
 	if cap(records) <= 2*u.tuning.LinkBytes {
 		s.buffer = records

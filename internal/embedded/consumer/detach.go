@@ -1,7 +1,6 @@
 package consumer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -117,7 +116,10 @@ func (c *Consumer) pauseSelf() {
 
 func (c *Consumer) Cancel(ctx context.Context) error {
 	ctx = c.env.Guard.Shield(ctx)
-	if err := cmp.Or(c.Err(), c.cluster.Need(ctx, engine.FeatureAMQP, "Subscription.Cancel")); err != nil {
+	if err := c.Err(); err != nil {
+		return err
+	}
+	if err := c.cluster.Need(ctx, engine.FeatureAMQP, "Subscription.Cancel"); err != nil {
 		return err
 	}
 	if err := c.await(ctx, c.Stop()); err != nil {

@@ -455,7 +455,10 @@ func (s *sequence) amend() {
 				q.awake(e, s.clock.Now())
 			}
 		}
-		want := cmp.Or(s.refusalOfDeadLetter(l), s.ref.change(q, l.Seq, promote))
+		want := s.refusalOfDeadLetter(l)
+		if want == nil {
+			want = s.ref.change(q, l.Seq, promote)
+		}
 		s.same(s.b.Promote(ctx, l), want, "promote %+v", l)
 	case 2:
 		p := uint8(rapid.IntRange(0, 12).Draw(s.t, "priority"))

@@ -181,6 +181,7 @@ var rules = []rule{
 	{"randomness", goOnly(checkRandomness)},
 	{"node names", goOnly(checkNodeNames)},
 	{"hooks", goOnly(checkHooks)},
+	{"steps", goOnly(checkSteps)},
 }
 
 func goOnly(check func(*source) []string) func(*source) []string {

@@ -12,6 +12,9 @@ import (
 // planted lists small sources. want is a part of the one finding that the rule must report, or clean if it must report none. A source
 // without a package clause gets one.
 var planted = []struct{ rule, path, text, want string }{
+	{"steps", "replicate/node.go", `var _ = cmp.Or(begin(), os.RemoveAll(dir))`, "cmp.Or calls RemoveAll even after an error"},
+	{"steps", "broker_test.go", `var _ = cmp.Or(err, wrap(im.writeIdentity()), f.Close())`, "cmp.Or calls writeIdentity"},
+	{"steps", "broker.go", `var _ = cmp.Or(f.Sync(), f.Close(), checkName(n), changeError(a), setting("x"))`, clean},
 	{"imports", "broker.go", `import "github.com/lni/dragonboat/v4"`, ". may not import github.com/lni/dragonboat/v4"},
 	{"imports", "broker.go", `import "github.com/boursemq/bourse/replicate"`, ". may not import"},
 	{"imports", "broker.go", `import "github.com/klauspost/compressor"`, ". may not import"},

@@ -9,7 +9,6 @@ package citest
 
 import (
 	"archive/zip"
-	"cmp"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -88,7 +87,10 @@ func newRepository(t *testing.T) repository {
 
 func (r repository) write(name, text string) {
 	name = filepath.Join(r.dir, name)
-	if err := cmp.Or(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(text), 0o644)); err != nil {
+	if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
+		r.Fatal(err)
+	}
+	if err := os.WriteFile(name, []byte(text), 0o644); err != nil {
 		r.Fatal(err)
 	}
 }

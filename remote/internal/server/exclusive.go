@@ -44,7 +44,8 @@ func (c *session) declare(ctx context.Context, ds []model.Declaration, change fu
 	}
 	err := change(ctx)
 	if len(exclusive) > 0 {
-		err = cmp.Or(err, c.own(exclusive, brokerSession))
+		ownErr := c.own(exclusive, brokerSession) // a change that has failed may have declared queues too
+		err = cmp.Or(err, ownErr)
 	}
 	return err
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -85,7 +84,7 @@ func (s *Starter) identify(file *datadir.IdentityStore, c *datadir.Contents, cor
 		err = file.Write(r)
 	}
 	if err == nil && accepted {
-		err = cmp.Or(os.Remove(filepath.Join(dir, datadir.RestoredFile)), datadir.SyncDir(dir))
+		err = datadir.Remove(filepath.Join(dir, datadir.RestoredFile))
 	}
 	return r, datadir.StoreError(err)
 }

@@ -46,6 +46,6 @@ func ReadAddresses(dir string) (s Addresses, _ error) {
 // Write replaces the file in a directory.
 func (s Addresses) Write(dir string) error {
 	path := filepath.Join(dir, AddressesFile)
-	_ = os.Remove(path + ".tmp") // left by a crash
+	_ = disk.Remove(path + ".tmp") // left by a crash
 	return ReplaceFile(path, s.Encode())
 }

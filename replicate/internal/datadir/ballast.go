@@ -1,7 +1,6 @@
 package datadir
 
 import (
-	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -30,9 +29,10 @@ func FillBallast(dir string, size int64) bool {
 func fillBallast(f storage.File, before, size int64) error {
 	err := occupy.File(f, size)
 	if err != nil {
-		size = min(before, size) // the rest of the file may have no blocks
+		_ = f.Truncate(min(before, size)) // the rest of the file may have no blocks
+		return err
 	}
-	return cmp.Or(err, f.Truncate(size))
+	return f.Truncate(size)
 }
 
 // changeBallast calls change with the ballast and its size, and reports whether it has succeeded.
@@ -64,7 +64,10 @@ func BallastSize(dir string) int64 {
 // ReleaseBallast frees at least the given number of bytes, or all that is left. It returns false if it could free nothing.
 func ReleaseBallast(dir string, bytes int) bool {
 	return dir != "" && BallastSize(dir) > 0 && changeBallast(dir, func(f storage.File, size int64) error {
-		return cmp.Or(f.Truncate(max(size-int64(bytes)-ballastStep, 0)), f.Sync()) // a journal frees the blocks when it commits
+		if err := f.Truncate(max(size-int64(bytes)-ballastStep, 0)); err != nil {
+			return err
+		}
+		return f.Sync() // a journal frees the blocks when it commits
 	})
 }
 

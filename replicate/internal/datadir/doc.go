@@ -15,6 +15,7 @@
 //   - identityfile.go, membersfile.go, addressfile.go, featuresfile.go: the files IDENTITY, MEMBERS, members+addresses and FEATURES
 //   - settlementsfile.go: the acks of a broker that has closed without a quorum
 //   - origin.go: the files ORIGIN and YIELDED, which are about restored clusters
+//   - disk.go: renaming and removing durably, and the file system through which all changes go
 //   - smallfile.go: writing small files, and their checksums
 //   - foreign.go: refusing a directory that holds other data
 //   - hostname.go: migration after a change of the host name or the mount path, and Dragonboat's own small files

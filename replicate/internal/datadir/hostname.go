@@ -102,11 +102,11 @@ func AdoptionSteps(dir, host string) (steps []func() error, _ error) {
 		return nil, err
 	}
 	for _, name := range empty {
-		steps = append(steps, func() error { return os.RemoveAll(filepath.Join(dir, name)) })
+		steps = append(steps, func() error { return Remove(filepath.Join(dir, name)) })
 	}
 	from, to := filepath.Join(dir, cmp.Or(folder, host)), filepath.Join(dir, host)
 	if from != to && !SameFile(from, to) { // they are the same in a file system that ignores case
-		steps = append(steps, func() error { return cmp.Or(os.Rename(from, to), SyncDir(dir)) })
+		steps = append(steps, func() error { return Rename(from, to) })
 	}
 	if status.Hostname != "" && strings.TrimSpace(status.Hostname) != host {
 		steps = append(steps, func() error { return renameHost(dir, status, host) })
@@ -216,11 +216,11 @@ func renameHost(dir string, status pb.RaftDataStatus, host string) error {
 	path, temp, was := filepath.Join(dir, DragonboatFile), filepath.Join(dir, DragonboatFile+".tmp"), status.Hostname
 	status.Hostname = host
 	if WriteDragonboatFile(temp, &status) == nil {
-		return cmp.Or(os.Rename(temp, path), SyncDir(dir))
+		return Rename(temp, path)
 	}
 	// A full disk must not keep the node from starting, and one write in place needs no space. Dragonboat ignores spaces behind the name,
 	// so the file need not shrink in a second step. Only a power cut could tear that write, and the checksum would show it.
-	_ = os.Remove(temp)
+	_ = disk.Remove(temp)
 	status.Hostname = fmt.Sprintf("%-*s", len(was), host)
 	return writeFile(openFile, path, encodeDragonboatFile(&status))
 }

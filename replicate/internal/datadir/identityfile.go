@@ -170,15 +170,8 @@ func (f *IdentityStore) Overwritten() bool {
 func (f *IdentityStore) create(slot []byte, at int64) error {
 	path, b := filepath.Join(f.dir, IdentityFile), make([]byte, 2*slotBytes)
 	copy(b[at:], slot)
-	file, err := createFile(path + ".tmp")
+	err := ReplaceFile(path, b)
 	if err != nil {
-		return err
-	}
-	_, err = file.WriteAt(b, 0)
-	if err := cmp.Or(err, file.Sync(), file.Close()); err != nil {
-		return err
-	}
-	if err := cmp.Or(os.Rename(path+".tmp", path), SyncDir(f.dir)); err != nil {
 		return err
 	}
 	f.file, err = openFile(path)

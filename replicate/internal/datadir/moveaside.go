@@ -20,7 +20,16 @@ const InterruptedNote = "Replace was interrupted"
 
 // MarkDamaged notes durably in a directory why its data must not vote.
 func MarkDamaged(dir, why string) error {
-	return cmp.Or(writeFile(createFile, filepath.Join(dir, DamagedFile), []byte(why)), SyncDir(dir))
+	path := filepath.Join(dir, DamagedFile)
+	// Writing over a note would empty it first. If a crash then lost InterruptedNote, the next start would take the half-moved data for
+	// that of an earlier rejoin, and delete it.
+	if Exists(path) {
+		return ReplaceFile(path, []byte(why))
+	}
+	// The first note is written in place, since even an empty file keeps the data from voting, and a failing disk may allow no more.
+	err := writeFile(createFile, path, []byte(why))
+	syncErr := SyncDir(dir)
+	return cmp.Or(err, syncErr)
 }
 
 // LockUnused is LockDragonboat for a caller that is about to move a node's data. Dragonboat's lock file may have been deleted under a
@@ -51,28 +60,41 @@ func NodeData(dir string) (names []string, _ error) {
 // directory counts as corrupt. If it is interrupted, the node is admitted again and the next call does the rest.
 func Renew(dir, aside string, self Owner, opts raftlog.Options, commit func() error) error {
 	names, err := NodeData(dir)
-	err = cmp.Or(err, MarkDamaged(dir, InterruptedNote))
 	if err != nil {
+		return err
+	}
+	if err := MarkDamaged(dir, InterruptedNote); err != nil {
 		return err
 	}
 	for _, name := range names {
 		from, to := filepath.Join(dir, name), filepath.Join(dir, aside, name)
 		if Exists(to) {
-			err = os.RemoveAll(from) // the empty log of an interrupted call
+			err = Remove(from) // the empty log of an interrupted call
 		} else {
-			err = cmp.Or(MkdirAll(filepath.Dir(to)), os.Rename(from, to))
+			err = moveToFolder(from, to)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	if err := cmp.Or(BeginLog(dir, self, opts), os.RemoveAll(filepath.Join(dir, RestoredFile))); err != nil {
+	if err := BeginLog(dir, self, opts); err != nil {
+		return err
+	}
+	if err := Remove(filepath.Join(dir, RestoredFile)); err != nil {
 		return err
 	}
 	if err := commit(); err != nil {
 		return err
 	}
-	return cmp.Or(os.Remove(filepath.Join(dir, DamagedFile)), SyncDir(dir))
+	return Remove(filepath.Join(dir, DamagedFile))
+}
+
+// moveToFolder is Rename into a folder that may not exist yet.
+func moveToFolder(from, to string) error {
+	if err := makeFolder(filepath.Dir(to)); err != nil {
+		return err
+	}
+	return Rename(from, to)
 }
 
 // VacateRejoinFolder frees the name RejoinFolder for newer data. In a placed cluster that folder may have the last copy of a queue, which a
@@ -87,18 +109,15 @@ func VacateRejoinFolder(dir string) error {
 		return err
 	}
 	if file.Table == nil || file.Table.Replicas == 0 {
-		return cmp.Or(os.RemoveAll(aside), SyncDir(dir))
+		return Remove(aside)
 	}
 	earlier := filepath.Join(dir, EarlierFolder)
-	if err := cmp.Or(MkdirAll(earlier), SyncDir(dir)); err != nil {
-		return err
-	}
 	taken := folders(earlier, "")
 	number := 1
 	for slices.Contains(taken, strconv.Itoa(number)) {
 		number++
 	}
-	return cmp.Or(os.Rename(aside, filepath.Join(earlier, strconv.Itoa(number))), SyncDir(earlier), SyncDir(dir))
+	return moveToFolder(aside, filepath.Join(earlier, strconv.Itoa(number)))
 }
 
 // Discard moves the data of a node aside that is to join as a new one. MEMBERS or YIELDED, which has the reason, is moved last, so that the
@@ -116,20 +135,14 @@ func Discard(dir string) error {
 		}
 	}
 	names, err := NodeData(dir)
-	err = cmp.Or(err, MkdirAll(aside))
 	if err != nil {
 		return StoreError(err)
 	}
-	last := []string{AddressesFile, FeaturesFile, DamagedFile, OriginFile, YieldedFile, MembersFile}
-	for _, name := range slices.Concat([]string{IdentityFile}, names, last) {
-		if err := os.Rename(filepath.Join(dir, name), filepath.Join(aside, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return StoreError(err)
-		}
-		if err := SyncDir(dir); err != nil {
-			return StoreError(err)
-		}
+	if err := makeFolder(aside); err != nil {
+		return StoreError(err)
 	}
-	return nil
+	last := []string{AddressesFile, FeaturesFile, DamagedFile, OriginFile, YieldedFile, MembersFile}
+	return StoreError(moveAll(dir, aside, slices.Concat([]string{IdentityFile}, names, last)))
 }
 
 // SizeOf returns the bytes of the files below some entries of a directory.

@@ -138,7 +138,10 @@ func BeginLog(dir string, self Owner, opts raftlog.Options) error {
 	if err != nil {
 		return err
 	}
-	return cmp.Or(store.SetNode(self.Encode()), store.Close(), SyncDir(dir))
+	if err := cmp.Or(store.SetNode(self.Encode()), store.Close()); err != nil {
+		return err
+	}
+	return SyncDir(dir)
 }
 
 const (
@@ -168,7 +171,7 @@ func Verify(records iter.Seq2[int, error], step int, more func() bool) (left boo
 // dropLoneBallast removes a ballast that has outlived its log. A running node creates it again while its directory is being emptied.
 func dropLoneBallast(dir string) {
 	if !Exists(dir, LogFolder, LogFormatFile) {
-		_ = os.Remove(filepath.Join(dir, LogFolder, ballastFile)) // if it stays, the log counts as corrupt
+		_ = disk.Remove(filepath.Join(dir, LogFolder, ballastFile)) // if it stays, the log counts as corrupt
 	}
 }
 

@@ -1,7 +1,6 @@
 package datadir
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"io/fs"
@@ -39,12 +38,12 @@ func ReadYielded(dir string) (*Yielded, error) { return readJSON[Yielded](dir, Y
 
 // RemoveYielded deletes YieldedFile durably.
 func RemoveYielded(dir string) error {
-	return cmp.Or(os.RemoveAll(filepath.Join(dir, YieldedFile)), SyncDir(dir))
+	return Remove(filepath.Join(dir, YieldedFile))
 }
 
 func writeJSON(path string, value any) error {
 	body, _ := json.Marshal(value) // it has only strings and numbers
-	_ = os.Remove(path + ".tmp")   // left by a crash
+	_ = disk.Remove(path + ".tmp") // left by a crash
 	return ReplaceFile(path, withChecksum(body))
 }
 

@@ -13,8 +13,7 @@ import (
 
 // InDir calls f with the directory that contains name.
 func InDir[T any](name string, f func(storage.Root) (T, error)) (result T, _ error) {
-	files, _ := storage.OS.(storage.Rooter) // it is one
-	root, err := files.OpenRoot(filepath.Dir(name))
+	root, err := disk.OpenRoot(filepath.Dir(name))
 	if err != nil {
 		return result, err
 	}
@@ -36,7 +35,7 @@ func MkdirAll(dir string) error {
 }
 
 // MkdirNode creates the directory of a node, and the missing directories above it.
-func MkdirNode(dir string) error { return withParents(dir, storage.OS.Mkdir) }
+func MkdirNode(dir string) error { return withParents(dir, disk.Mkdir) }
 
 func withParents(dir string, mkdir func(string) error) error {
 	dir = filepath.Clean(dir)

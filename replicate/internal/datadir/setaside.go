@@ -1,7 +1,6 @@
 package datadir
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -119,7 +118,7 @@ func DataBefore(dir, restoreID string) (path string) {
 // BringBack reverses the call of SetAside that has returned aside, and ends an import that has not finished. The directory must have no
 // other data of a node. After a crash, FinishSetAside does the rest.
 func BringBack(dir, aside string) error {
-	if err := cmp.Or(os.Rename(aside, filepath.Join(dir, returningFolder)), SyncDir(dir)); err != nil {
+	if err := Rename(aside, filepath.Join(dir, returningFolder)); err != nil {
 		return StoreError(err)
 	}
 	return moveBack(dir)
@@ -161,18 +160,16 @@ func moveInto(dir, folder string) error {
 	defer func() { _ = lock.Close() }()
 	moving := filepath.Join(dir, movingPrefix+folder)
 	data, err := NodeData(dir)
-	if err := cmp.Or(err, MkdirAll(moving), SyncDir(dir)); err != nil {
+	if err != nil {
 		return StoreError(err)
 	}
-	for _, name := range slices.Concat(data, movedFiles) {
-		if err := os.Rename(filepath.Join(dir, name), filepath.Join(moving, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return StoreError(err)
-		}
-	}
-	if err := cmp.Or(SyncDir(moving), SyncDir(dir)); err != nil {
+	if err := makeFolder(moving); err != nil {
 		return StoreError(err)
 	}
-	return StoreError(cmp.Or(os.Rename(moving, filepath.Join(dir, folder)), SyncDir(dir)))
+	if err := moveAll(dir, moving, slices.Concat(data, movedFiles)); err != nil {
+		return StoreError(err)
+	}
+	return StoreError(Rename(moving, filepath.Join(dir, folder)))
 }
 
 func moveBack(dir string) error {
@@ -186,22 +183,20 @@ func moveBack(dir string) error {
 	if err != nil {
 		return StoreError(err)
 	}
-	for _, name := range slices.Concat(data, movedFiles) {
-		if err := os.Rename(filepath.Join(returning, name), filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return StoreError(err)
-		}
+	if err := moveAll(returning, dir, slices.Concat(data, movedFiles)); err != nil {
+		return StoreError(err)
 	}
-	if err := cmp.Or(os.RemoveAll(filepath.Join(dir, ImportingFile)), SyncDir(returning), SyncDir(dir)); err != nil {
+	if err := Remove(filepath.Join(dir, ImportingFile)); err != nil {
 		return StoreError(err)
 	}
 	// The folder may still have the lock file and the ballast of a node that an operator has run in it, or files of the operator's own.
 	rest, err := os.ReadDir(returning)
 	if err == nil && len(rest) > 0 {
-		err = os.Rename(returning, filepath.Join(dir, fmt.Sprint(ReplacedFolder, "rest-", time.Now().UnixNano())))
+		err = Rename(returning, filepath.Join(dir, fmt.Sprint(ReplacedFolder, "rest-", time.Now().UnixNano())))
 	} else if err == nil {
-		err = os.Remove(returning)
+		err = Remove(returning)
 	}
-	return StoreError(cmp.Or(err, SyncDir(dir)))
+	return StoreError(err)
 }
 
 // ForgetYield deletes YieldedFile if the data of a directory has yielded to the cluster of a restore that was undone there.

@@ -31,8 +31,8 @@ func ReadSettlements(dir string) ([]byte, error) {
 func WriteSettlements(dir string, data []byte) error {
 	path := filepath.Join(dir, SettlementsFile)
 	if data == nil {
-		return os.Remove(path)
+		return Remove(path)
 	}
-	_ = os.Remove(path + ".tmp") // left by a crash
+	_ = disk.Remove(path + ".tmp") // left by a crash
 	return ReplaceFile(path, withChecksum(data))
 }

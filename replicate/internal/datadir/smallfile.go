@@ -5,14 +5,9 @@ import (
 	"cmp"
 	"fmt"
 	"hash/crc32"
-	"os"
-	"path/filepath"
 
 	"github.com/boursemq/bourse/storage"
 )
-
-// SyncDir makes the entries of a directory durable, on the systems that can do that.
-func SyncDir(dir string) error { return storage.OS.SyncDir(dir) }
 
 // withChecksum puts a line with the CRC-32 of body before it.
 func withChecksum(body []byte) []byte {
@@ -42,7 +37,10 @@ func writeFile(open func(string) (storage.File, error), path string, b []byte) e
 		return err
 	}
 	_, err = f.WriteAt(b, 0)
-	return cmp.Or(err, f.Sync(), f.Close())
+	if err == nil {
+		err = f.Sync()
+	}
+	return cmp.Or(err, f.Close())
 }
 
 // ReplaceFile gives one of the node's small files the content b, atomically and durably.
@@ -50,7 +48,7 @@ func ReplaceFile(path string, b []byte) error {
 	if err := writeFile(createFile, path+".tmp", b); err != nil {
 		return err
 	}
-	return cmp.Or(os.Rename(path+".tmp", path), SyncDir(filepath.Dir(path)))
+	return Rename(path+".tmp", path)
 }
 
 func openFile(name string) (storage.File, error) {

@@ -1,7 +1,6 @@
 package discovery
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -129,7 +128,10 @@ func (f *Finder) FirstSurvey() (judge func() error) {
 		select {
 		case s := <-done:
 			f.adoptTables(s)
-			return cmp.Or(f.checkAlone(s), f.judge(s))
+			if err := f.checkAlone(s); err != nil {
+				return err
+			}
+			return f.judge(s)
 		case <-late:
 			return nil
 		}

@@ -87,7 +87,9 @@ func (c *Credentials) current() files {
 	}
 	c.reading.Lock()
 	defer c.reading.Unlock()
-	err := cmp.Or(c.readPairLocked(), c.readRootsLocked())
+	pairErr := c.readPairLocked()
+	rootsErr := c.readRootsLocked() // new roots count even if the pair is unusable
+	err := cmp.Or(pairErr, rootsErr)
 	if shortage.OfDescriptors(err) && c.files.own != nil { // that says nothing about the files
 		return c.files
 	}

@@ -172,7 +172,10 @@ func (im *importer) restore(from io.Reader) error {
 			if err := im.fill(unpacked); err != nil {
 				return err
 			}
-			return importError(cmp.Or(os.RemoveAll(unpacked), im.mark(id)))
+			if err := os.RemoveAll(unpacked); err != nil {
+				return importError(err)
+			}
+			return importError(im.mark(id))
 		})
 	})
 }
@@ -207,7 +210,10 @@ func (im *importer) locked(fill func() error) error {
 		return bourse.ErrDirInUse
 	}
 	defer datadir.Unclaim(dir)
-	if err := cmp.Or(datadir.CheckLinks(dir), datadir.MkdirNode(dir)); err != nil {
+	if err := datadir.CheckLinks(dir); err != nil {
+		return importError(err)
+	}
+	if err := datadir.MkdirNode(dir); err != nil {
 		return importError(err)
 	}
 	_ = datadir.SyncDir(filepath.Dir(dir)) // as in datadir.OpenLog
@@ -223,7 +229,7 @@ func (im *importer) locked(fill func() error) error {
 		return im.bringBack(aside, err)
 	}
 	im.to.Reached("committing")
-	return importError(cmp.Or(os.Rename(im.path(datadir.ImportingFile), im.path(importedFile)), datadir.SyncDir(dir)))
+	return importError(datadir.Rename(im.path(datadir.ImportingFile), im.path(importedFile)))
 }
 
 // lock keeps other calls of this package out of Config.Dir.
@@ -275,7 +281,10 @@ func (im *importer) clear() error {
 			err = os.RemoveAll(im.path(e.Name()))
 		}
 	}
-	return cmp.Or(err, unlisted, datadir.SyncDir(im.to.Dir))
+	if err := cmp.Or(err, unlisted); err != nil {
+		return err
+	}
+	return datadir.SyncDir(im.to.Dir)
 }
 
 // importError is like datadir.StoreError, but also recognizes a full disk.

@@ -91,7 +91,10 @@ func (im *importer) fill(source string) error {
 	if err := im.saveGroups(store, groups); err != nil {
 		return err
 	}
-	return importError(cmp.Or(store.Close(), im.writeIdentity(from.Pieces[0].Machine)))
+	if err := store.Close(); err != nil {
+		return importError(err)
+	}
+	return importError(im.writeIdentity(from.Pieces[0].Machine))
 }
 
 // needRoom fails unless the given bytes fit in addition to Config.MinFreeDisk. Dragonboat cannot be closed after a failed write.
@@ -210,7 +213,10 @@ func (im *importer) saveGroup(ctx context.Context, host *dragonboat.NodeHost, st
 	}
 	invariant.Check(index >= uint64(firstPack+len(g.blocks)), "a snapshot at %d for %d packs", index, len(g.blocks))
 	// No follower may ever get these entries in place of the snapshot.
-	return importError(cmp.Or(host.StopShard(g.Group), store.RemoveEntriesTo(id.ShardID, id.ReplicaID, index)))
+	if err := host.StopShard(g.Group); err != nil {
+		return importError(err)
+	}
+	return importError(store.RemoveEntriesTo(id.ShardID, id.ReplicaID, index))
 }
 
 // firstSnapshot has Dragonboat save a snapshot, and returns its index. Dragonboat runs it behind the entries that it is applying.
@@ -266,13 +272,16 @@ func (im *importer) writeIdentity(metadata *machine.Machine) error {
 			return err
 		}
 	}
+	if err := datadir.WriteFeatures(im.to.Dir, required); err != nil {
+		return err
+	}
+	addresses := datadir.Addresses{RaftAddresses: map[uint64]string{im.to.NodeID: im.to.Address}}
+	if err := addresses.Write(im.to.Dir); err != nil {
+		return err
+	}
 	file := datadir.NewIdentityStore(im.to.Dir)
 	defer file.Close()
-	return cmp.Or(
-		datadir.WriteFeatures(im.to.Dir, required),
-		datadir.Addresses{RaftAddresses: map[uint64]string{im.to.NodeID: im.to.Address}}.Write(im.to.Dir),
-		file.Write(identity.First(im.to.NodeID, false, true, randid.New)),
-	)
+	return file.Write(identity.First(im.to.NodeID, false, true, randid.New))
 }
 
 // firstState is the state machine of a group until it has its first snapshot.

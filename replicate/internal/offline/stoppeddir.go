@@ -117,7 +117,10 @@ func (d *stoppedDir) open(ctx context.Context) error {
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := cmp.Or(datadir.CheckLinks(d.real), d.readLabels()); err != nil {
+	if err := datadir.CheckLinks(d.real); err != nil {
+		return err
+	}
+	if err := d.readLabels(); err != nil {
 		return err
 	}
 	if err := d.openLogs(); err != nil {
@@ -158,7 +161,10 @@ func (d *stoppedDir) readLabels() error {
 			d.Name = names.Of(file.Node)
 		}
 	}
-	return cmp.Or(d.note(err), d.note(datadir.CheckDragonboatFiles(d.real)))
+	if err := d.note(err); err != nil {
+		return err
+	}
+	return d.note(datadir.CheckDragonboatFiles(d.real))
 }
 
 func (d *stoppedDir) openLogs() error {
@@ -216,7 +222,10 @@ func (d *stoppedDir) verify(ctx context.Context) error {
 	}
 	for _, err := range d.store.Verify() {
 		d.corruptLog = d.corruptLog || err != nil
-		if err := cmp.Or(ctx.Err(), d.note(err)); err != nil {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if err := d.note(err); err != nil {
 			return err
 		}
 	}

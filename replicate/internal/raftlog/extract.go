@@ -126,7 +126,8 @@ func (s *Store) Copy(ctx context.Context, from Source) error {
 		err = s.copyEntries(ctx, from, &g)
 	}
 	if err != nil {
-		return cmp.Or(err, s.RemoveNodeData(id.ShardID, id.ReplicaID))
+		_ = s.RemoveNodeData(id.ShardID, id.ReplicaID) // err has the cause
+		return err
 	}
 	return s.write(true, stepRecord(id, g.state, 0), groupRecord(kindBootstrap, id, g.bootstrap))
 }

@@ -111,7 +111,10 @@ func (r *Reviver) replicaOfSlot(old *raftlog.Store, g *layout.Group) (id raftio.
 func (r *Reviver) copyReplica(ctx context.Context, old *raftlog.Store, id raftio.NodeInfo) error {
 	store := r.env.Host.LogStore()
 	snapshot, err := old.GetSnapshot(id.ShardID, id.ReplicaID)
-	if err := cmp.Or(err, old.VerifySnapshot(id)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := old.VerifySnapshot(id); err != nil {
 		return err
 	}
 	if bytes := old.NeededBytes(id); !r.env.HasRoom(bytes) {

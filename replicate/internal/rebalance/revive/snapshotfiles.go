@@ -32,14 +32,22 @@ func linkSnapshotBelow(s pb.Snapshot, old raftio.NodeInfo, replica uint64, moved
 	}
 	part := moved(filepath.Dir(folder))
 	to := filepath.Join(part, folderName(old.ShardID, replica), filepath.Base(from))
-	if err := cmp.Or(os.RemoveAll(filepath.Dir(to)), linkFolder(from, to)); err != nil { // a crash may have left a part of it
+	if err := os.RemoveAll(filepath.Dir(to)); err != nil { // a crash may have left a part of it
+		return s, err
+	}
+	if err := linkFolder(from, to); err != nil {
 		return s, err
 	}
 	s.Filepath = filepath.Join(to, filepath.Base(s.Filepath))
 	for _, f := range s.Files {
 		f.Filepath = filepath.Join(to, filepath.Base(f.Filepath))
 	}
-	return s, cmp.Or(datadir.SyncDir(to), datadir.SyncDir(filepath.Dir(to)), datadir.SyncDir(part), datadir.SyncDir(filepath.Dir(part)))
+	for _, dir := range []string{to, filepath.Dir(to), part, filepath.Dir(part)} {
+		if err := datadir.SyncDir(dir); err != nil {
+			return s, err
+		}
+	}
+	return s, nil
 }
 
 func folderName(groupID, replica uint64) string {
@@ -49,7 +57,10 @@ func folderName(groupID, replica uint64) string {
 // linkFolder links the files of a folder into a new one. It copies them on a file system without hard links.
 func linkFolder(from, to string) error {
 	entries, err := os.ReadDir(from)
-	if err := cmp.Or(err, datadir.DragonboatFS.MkdirAll(to, 0o750)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := datadir.DragonboatFS.MkdirAll(to, 0o750); err != nil {
 		return err
 	}
 	for _, e := range entries {
@@ -75,5 +86,8 @@ func copyFile(source, target string) error {
 		return err
 	}
 	_, err = in.WriteTo(out)
-	return cmp.Or(err, out.Sync(), out.Close())
+	if err == nil {
+		err = out.Sync()
+	}
+	return cmp.Or(err, out.Close())
 }

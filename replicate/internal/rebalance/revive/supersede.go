@@ -150,9 +150,21 @@ func (r *Reviver) save(ctx context.Context, id raftio.NodeInfo, path string, byt
 		incomplete = err
 		err = nil
 	}
-	if err := cmp.Or(err, out.Flush(), f.Sync(), f.Close()); err != nil {
+	if err == nil {
+		err = out.Flush()
+	}
+	if err == nil {
+		err = f.Sync()
+	}
+	if err := cmp.Or(err, f.Close()); err != nil {
 		_ = os.Remove(temporary) // the next attempt would replace it
 		return err
 	}
-	return cmp.Or(os.Rename(temporary, path), r.env.Shortages.Retry(ctx, func() error { return datadir.SyncDir(r.env.Dir) }), incomplete)
+	if err := os.Rename(temporary, path); err != nil {
+		return err
+	}
+	if err := r.env.Shortages.Retry(ctx, func() error { return datadir.SyncDir(r.env.Dir) }); err != nil {
+		return err
+	}
+	return incomplete
 }

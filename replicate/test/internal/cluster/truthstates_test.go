@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -393,7 +392,8 @@ func fillLate(t *testing.T, b *bourse.Broker, cells []*cell) {
 		require.NoError(t, b.Publish(ctx, jobFor(name, "done")))
 		d, err := b.Get(ctx, name)
 		require.NoError(t, err)
-		require.NoError(t, cmp.Or(d.AckSync(ctx), b.PauseGroup(ctx, name, "g")))
+		require.NoError(t, d.AckSync(ctx))
+		require.NoError(t, b.PauseGroup(ctx, name, "g"))
 	}
 	var schedules []bourse.Declaration
 	for _, x := range cells {

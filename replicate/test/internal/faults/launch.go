@@ -135,7 +135,13 @@ func launch(program string, s spec) (o outcome, err error) {
 	}
 	text, err = os.ReadFile(filepath.Join(s.Dir, outcomeFile))
 	o.CPU = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
-	return o, cmp.Or(err, json.Unmarshal(text, &o), os.RemoveAll(s.Dir))
+	if err != nil {
+		return o, err
+	}
+	if err := json.Unmarshal(text, &o); err != nil {
+		return o, err
+	}
+	return o, os.RemoveAll(s.Dir)
 }
 
 // dataRoot keeps the files of a bubble in memory if there is room. Its kills lose nothing either way, and an fsync would only cost time.

@@ -1,7 +1,6 @@
 package world
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -92,7 +91,10 @@ func copyDir(to, from string) {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
-		return cmp.Or(err, os.WriteFile(target, data, 0o600))
+		if err != nil {
+			return err
+		}
+		return os.WriteFile(target, data, 0o600)
 	}))
 }
 
