@@ -303,7 +303,7 @@ func (a *app) work(rng *rand.Rand, steps int) error {
 		if rng.Intn(60) == 0 {
 			shrink := a.log.Shrink
 			if i%2 == 0 {
-				shrink = func(checkpoint func() error) error { return a.log.Scrub(context.Background(), checkpoint) }
+				shrink = func(checkpoint func() error) error { return a.log.Scrub(context.Background(), nil, checkpoint) }
 			}
 			if err := a.room(shrink(func() error { return a.writeCheckpoint(salt) })); err != nil {
 				return err

@@ -34,6 +34,8 @@ const (
 // Pinned is a Mark whose segments are not reused until Unpin.
 type Pinned struct {
 	Mark
+	Redactor Redactor // for the records of Backup; may be nil
+
 	log      *Log
 	segments []*segment // those of Mark.live, then the segment of the mark
 	refs     [][]uint8  // for each of Mark.tables, the reference counts of its records

@@ -44,7 +44,8 @@ type compactor struct {
 	formatFile File          // FORMAT, opened for syncUnchangedFile; nil until it is needed
 	syncTime   time.Duration // the time that the fsyncs of formatFile have taken since detectIdle began
 
-	moved atomic.Int64 // records moved since Open
+	moved    atomic.Int64             // records moved since Open
+	redactor atomic.Pointer[Redactor] // that of a running Log.Scrub
 }
 
 // wake makes the compactor look for work. It never blocks.
@@ -202,6 +203,9 @@ func (c *compactor) evacuate(s *segment, adds bool) error {
 				c.dir.files.meter.ReadFailed(err)
 				c.logger.Error("cannot compact a segment: a record is unreadable", "err", err)
 				return nil
+			}
+			if r := c.redactor.Load(); r != nil {
+				redact(*r, m.home, body)
 			}
 			m.to, err = c.appender.append(kindCopy, 0, noSync, adds, &copyRecord{m.home, body})
 			if err != nil {

@@ -12,24 +12,43 @@ import (
 
 const scrubNoteName = "SCRUBBED"
 
+// Redactor removes dead content from the payloads of live records, when they are copied.
+type Redactor interface {
+	// Refs yields the positions of the records that Redact may change.
+	Refs(yield func(pos uint64) bool)
+	// Redact modifies a copy of the payload of a record, and reports whether it has. The owner must never need the former content again.
+	Redact(pos uint64, payload []byte) bool
+}
+
+// redact calls r.Redact unless r is nil.
+func redact(r Redactor, home Position, payload []byte) bool {
+	return r != nil && r.Redact(uint64(home), payload)
+}
+
 // Scrub removes from the directory all records that had no references at the call, and the checkpoints from before it. It copies the live
-// records out of each segment that has any other content, and deletes the files instead of reusing them. checkpoint is as for Shrink.
+// records out of each segment that has any other content, and deletes the files instead of reusing them. It also copies the
+// records that r changes, unless r is nil. checkpoint is as for Shrink.
 //
 // Scrub blocks until it has finished, which includes waiting for backups that read such segments. It must not run concurrently with itself.
 // The errors are those of Shrink, and that of ctx.
-func (l *Log) Scrub(ctx context.Context, checkpoint func() error) error {
+func (l *Log) Scrub(ctx context.Context, r Redactor, checkpoint func() error) error {
 	if !l.state.isRunning() {
 		return errOrder
 	}
 	l.preallocator.noReuse.Store(true)
 	defer l.preallocator.noReuse.Store(false)
+	l.compactor.redactor.Store(&r)
+	defer l.compactor.redactor.Store(nil)
 	if err := l.preallocator.discardFree(); err != nil { // This also waits for a reuse that is under way.
 		return err
 	}
 	if err := l.compactor.submit(&shrinkRequest{rotate: true}); err != nil {
 		return err
 	}
-	dirty, err := l.segments.withDeadBytes(ctx)
+	if r != nil {
+		l.forgetCounts(r)
+	}
+	dirty, err := l.segments.withDeadBytes(ctx, r)
 	if err != nil {
 		return err
 	}
@@ -58,6 +77,16 @@ func (l *Log) ScrubNote() ([]byte, error) { return l.dir.readSmallFile(scrubNote
 
 // SetScrubNote is like SetLabel, for a file in which the owner records its last Scrub.
 func (l *Log) SetScrubNote(note []byte) error { return l.dir.replaceSmallFile(scrubNoteName, note) }
+
+// forgetCounts makes withDeadBytes read the segments again in which r may change a record.
+func (l *Log) forgetCounts(r Redactor) {
+	for home := range r.Refs {
+		pos, _ := l.refs.locate(Position(home))
+		if s := l.segments.get(pos.segment()); s != nil {
+			s.payloads = 0
+		}
+	}
+}
 
 // awaitReaders waits until no backup or follower needs a segment in list. It returns those that are not freed yet, and can be.
 func (l *Log) awaitReaders(ctx context.Context, list []*segment) ([]*segment, error) {
@@ -97,9 +126,8 @@ func (c *compactor) leaveOldFiles() error {
 	}
 }
 
-// withDeadBytes returns the finished segments that have anything but live records, in ascending order. It reads a segment only once in its
-// life.
-func (t *segmentTable) withDeadBytes(ctx context.Context) (list []*segment, _ error) {
+// withDeadBytes returns the finished segments that have anything but live records, in ascending order. It remembers what it has read.
+func (t *segmentTable) withDeadBytes(ctx context.Context, r Redactor) (list []*segment, _ error) {
 	var content []byte
 	for _, s := range t.finished() {
 		if err := ctx.Err(); err != nil {
@@ -108,7 +136,7 @@ func (t *segmentTable) withDeadBytes(ctx context.Context) (list []*segment, _ er
 		if s.payloads == 0 && s.live.Load() > 0 {
 			content = slices.Grow(content[:0], int(s.length()))[:s.length()]
 			if n, err := s.file.ReadAt(content, 0); n == len(content) {
-				s.payloads = countPayloads(content, s.number)
+				s.payloads = countPayloads(content, s.number, r)
 			} else if isOutOfDescriptors(err) {
 				return nil, asFull(err)
 			}
@@ -121,17 +149,25 @@ func (t *segmentTable) withDeadBytes(ctx context.Context) (list []*segment, _ er
 }
 
 // countPayloads returns how many records in the finished segment b have a payload of the owner. It returns -1 if b has other content too:
-// corrupt records, or the rest of an earlier use of its file.
-func countPayloads(b []byte, number uint32) (n int64) {
+// corrupt records, the rest of an earlier use of its file, or what redactor removes.
+func countPayloads(b []byte, number uint32, redactor Redactor) (n int64) {
 	for i := min(headerBytes, len(b)); ; {
 		r, bad := decodeRecord(b[i:], number, uint32(i))
+		if bad != "" {
+			return -1
+		}
+		pos := at(number, uint32(i))
 		i += r.size
+		home := r.home(pos)
+		body, _ := r.body(pos, home)
 		switch {
-		case bad != "", r.kind == kindEnd && slices.ContainsFunc(b[i:], func(c byte) bool { return c != 0 }):
+		case home != 0 && redact(redactor, home, body):
+			return -1
+		case r.kind == kindEnd && slices.ContainsFunc(b[i:], func(c byte) bool { return c != 0 }):
 			return -1
 		case r.kind == kindEnd:
 			return n
-		case r.kind != kindMove && !r.isBlank():
+		case home != 0:
 			n++
 		}
 	}
@@ -173,11 +209,18 @@ func (p *Pinned) blank(number uint32, b []byte) (corrupt bool) {
 			clear(b[i+r.size:])
 			break
 		}
-		if home := r.home(at(number, uint32(i))); home != 0 && !p.isLive(home) {
+		pos := at(number, uint32(i))
+		home := r.home(pos)
+		body, _ := r.body(pos, home)
+		switch {
+		case home == 0:
+		case !p.isLive(home):
 			clear(r.payload)
 			if len(r.payload) >= homeBytes {
 				putRecord(b[i:], len(r.payload), r.sequence, number, kindCopy, r.flags, 0)
 			}
+			checksumRecord(b[i:], uint32(i), r.fsynced)
+		case redact(p.Redactor, home, body):
 			checksumRecord(b[i:], uint32(i), r.fsynced)
 		}
 		last = r.sequence

@@ -21,7 +21,7 @@ func TestScrub(t *testing.T) {
 			defer a.log.Close()
 			require.NoError(t, a.work(rand.New(rand.NewSource(seed)), 150))
 			scattered(t, a, 300, 7)
-			require.NoError(t, a.log.Scrub(t.Context(), func() error { return a.writeCheckpoint(2) }))
+			require.NoError(t, a.log.Scrub(t.Context(), nil, func() error { return a.writeCheckpoint(2) }))
 			require.NoError(t, a.check())
 
 			var all bytes.Buffer

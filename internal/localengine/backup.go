@@ -16,12 +16,22 @@ func (e *Engine) Backup(ctx context.Context, w io.Writer) error {
 	if e.standby.Load() { // Its state is outdated.
 		return backend.ErrStandby
 	}
-	p, err := e.pin(ctx)
+	pinned, state, err := e.pinForBackup(ctx)
 	if err != nil {
 		return err
 	}
-	defer p.pinned.Unpin()
-	return StorageError(p.pinned.Backup(p.state, w))
+	defer pinned.Unpin()
+	return StorageError(pinned.Backup(state, w))
+}
+
+func (e *Engine) pinForBackup(ctx context.Context) (*storage.Pinned, io.WriterTo, error) {
+	redactor := e.redactor() // A later one would remove messages that the state still has.
+	p, err := e.pin(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	p.pinned.Redactor = redactor
+	return p.pinned, p.state, nil
 }
 
 // pins are the backups and compactions that wait for the commit goroutine to capture the state.

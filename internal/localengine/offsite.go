@@ -3,7 +3,6 @@ package localengine
 import (
 	"context"
 	"errors"
-	"io"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -35,7 +34,7 @@ func (e *Engine) openOffsite(ctx context.Context, path string, opts Options, set
 	if uploader.FollowsCrash() {
 		e.trace = new(crashTrace)
 	}
-	uploader.Follow(dir, log, e.pinForBase, e.disk.SetBlocked)
+	uploader.Follow(dir, log, e.pinForBackup, e.disk.SetBlocked)
 	e.offsite = uploader
 	return log, nil
 }
@@ -46,14 +45,6 @@ func offsiteError(err error) error {
 		return openError(err)
 	}
 	return offsite.BrokerError(err)
-}
-
-func (e *Engine) pinForBase(ctx context.Context) (*storage.Pinned, io.WriterTo, error) {
-	p, err := e.pin(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	return p.pinned, p.state, nil
 }
 
 // startOffsite runs between the replay and the first proposal.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/storage"
 )
 
 // scrubNote records the last scrub of a directory.
@@ -29,6 +30,16 @@ func decodeScrubNote(b []byte) scrubNote {
 	return n
 }
 
+// redactor returns that of the open replica, or nil. A single process has only one replica.
+func (e *Engine) redactor() storage.Redactor {
+	for _, l := range e.openLogs() {
+		if m, ok := l.m.(interface{ Redactor() storage.Redactor }); ok {
+			return m.Redactor()
+		}
+	}
+	return nil
+}
+
 // Scrub removes all that the machines have freed from the directory, and has it removed from the bucket. It does nothing, and does not call
 // prepare, if the last scrub was for the same erasure. Calls must not overlap.
 func (e *Engine) Scrub(ctx context.Context, erasure uint64, prepare func() error) error {
@@ -45,7 +56,7 @@ func (e *Engine) Scrub(ctx context.Context, erasure uint64, prepare func() error
 			return err
 		}
 		var saving error
-		err := e.store.Scrub(ctx, func() error {
+		err := e.store.Scrub(ctx, e.redactor(), func() error {
 			saving = e.save(ctx)
 			return saving
 		})

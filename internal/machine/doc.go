@@ -154,6 +154,7 @@
 //   - browse.go, editmessage.go, purge.go: finding, changing and removing messages
 //   - queuestats.go, problems.go: monitoring
 //   - values.go, jobhistory.go, recordsnapshot.go: values that stay in the log; attempts and finished jobs
+//   - redactor.go: removing erased jobs from the commands that they share with others
 //   - journal.go, journalcommands.go: durable jobs
 //   - flows.go, flowevents.go, flowsteps.go: the commands of flows; their events; their steps in a queue
 //   - flowletters.go, flowrecovery.go, flowwaiters.go: dead and cancelled steps; keeping the queues that steps wait for

@@ -146,6 +146,33 @@ func DecodeTransaction(r *wire.Reader) Transaction {
 	return x
 }
 
+// ClearParts overwrites with zeros the content of some messages in a command that has parts, and the result of its ack. The command still
+// decodes, since Repair may replay it.
+func ClearParts(cmd []byte, which func(part uint8) bool) {
+	r := wire.NewReader(cmd[CommandHeader:])
+	var count int
+	if CommandKind(cmd[0]) == CmdTransaction {
+		var x Transaction
+		x, count = decodeTransactionHead(&r)
+		if r.Err() == nil { // The result comes right before the count.
+			end := len(cmd) - r.Len() - wire.UvarintLen(uint64(count))
+			clear(cmd[end-len(x.Ack.Result) : end])
+		}
+	} else {
+		r.Bytes()
+		count = r.Count(1)
+	}
+	for i := range min(count, MaxParts) {
+		part := wire.NewReader(r.Bytes())
+		var m Envelope
+		if which(uint8(i+1)) && m.findBehindTargets(&part) == nil {
+			for _, content := range [...][]byte{m.Headers, m.properties, m.Deaths, m.Body} {
+				clear(content)
+			}
+		}
+	}
+}
+
 // Republishes reports whether a part is the acked message itself, going to that queue.
 func (x *Transaction) Republishes(part uint8, queue QueueID) bool {
 	return len(x.Republished) > 0 && slices.Contains(x.Republished, Republished{part, queue})

@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/storage"
 )
 
 // Snapshot implements engine.Machine.
@@ -14,6 +15,16 @@ func (r *Replica) Snapshot() (io.WriterTo, error) {
 	r.State.Lock()
 	defer r.State.Unlock()
 	return r.State.MachineLocked().View(), nil
+}
+
+// Redactor is for the engine, which finds this method by its name. It returns nil if nothing was ever erased.
+func (r *Replica) Redactor() storage.Redactor {
+	if r.env.Erasures.Last() == 0 {
+		return nil
+	}
+	var finish func() *machine.Redactor
+	r.State.Look(func(m *machine.Machine) { finish = machine.RedactorOf(m.Order) })
+	return finish()
 }
 
 // Restore implements engine.Machine. The snapshot may skip any number of commands, so every part that follows the machine checks its state

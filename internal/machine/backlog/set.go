@@ -317,7 +317,7 @@ func (r *Set) Remove(level uint8, seq uint64) (Entry, bool) {
 }
 
 // Each yields every message, by level from the lowest, and by seq within a level. The set must not change meanwhile.
-func (r *Set) Each(yield func(Entry) bool) { r.viewOf(false).each(yield) }
+func (r *Set) Each(yield func(Entry) bool) { r.viewOf(false).Each(yield) }
 
 // ExactPlaces is the count up to which CountBefore is sure to be exact. A tree cannot tell the rank of an element, so it has to be walked,
 // and this bounds the walk.

@@ -139,7 +139,7 @@ func TestReadySetModel(t *testing.T) {
 				}
 				v := seen{view: r.View()}
 				v.chain = readyChain(v.view)
-				v.view.each(func(e Entry) bool { v.want = append(v.want, e); return true })
+				v.view.Each(func(e Entry) bool { v.want = append(v.want, e); return true })
 				views = append(views, v)
 			},
 			"from": func(t *rapid.T) {
@@ -157,7 +157,7 @@ func TestReadySetModel(t *testing.T) {
 				requireReady(t, &r, &p)
 				for _, v := range views {
 					var got []Entry
-					v.view.each(func(e Entry) bool { got = append(got, e); return true })
+					v.view.Each(func(e Entry) bool { got = append(got, e); return true })
 					require.True(t, slices.Equal(v.want, got), "a view has changed")
 					require.Equal(t, v.chain, readyChain(v.view), "what a view writes has changed")
 				}
@@ -226,7 +226,7 @@ func TestReadySetViewKeepsRemoved(t *testing.T) {
 				r.Push(&Entry{Seq: uint64(n + i)})
 			}
 			want := uint64(0)
-			v.each(func(e Entry) bool {
+			v.Each(func(e Entry) bool {
 				require.Equal(t, want, e.Seq, "removed %v", gone)
 				want++
 				return true
@@ -356,7 +356,7 @@ func TestReadySetGrouped(t *testing.T) {
 			if rapid.IntRange(0, 99).Draw(t, "look") == 0 {
 				frozen = r.View()
 				then = nil
-				frozen.each(func(e Entry) bool { then = append(then, e); return true })
+				frozen.Each(func(e Entry) bool { then = append(then, e); return true })
 			}
 		}
 		slices.SortFunc(want, func(a, b Entry) int { return cmp.Or(cmp.Compare(a.Level, b.Level), cmp.Compare(a.Seq, b.Seq)) })
@@ -364,7 +364,7 @@ func TestReadySetGrouped(t *testing.T) {
 		var got, still []Entry
 		r.Each(func(e Entry) bool { got = append(got, e); return true })
 		require.True(t, slices.Equal(want, got), "got %v\nwant %v", got, want)
-		frozen.each(func(e Entry) bool { still = append(still, e); return true })
+		frozen.Each(func(e Entry) bool { still = append(still, e); return true })
 		require.True(t, slices.Equal(then, still), "a view has changed")
 		if len(want) > 1 {
 			got = nil

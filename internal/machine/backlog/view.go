@@ -84,8 +84,8 @@ func (b *block) view(share bool) blockView {
 
 func (v blockView) entries() []Entry { return v.block.entries[v.first:v.last] }
 
-// each is Set.Each for a view.
-func (v View) each(yield func(Entry) bool) {
+// Each is Set.Each for a view.
+func (v View) Each(yield func(Entry) bool) {
 	for _, l := range v.levels {
 		if !l.walk(fifoCursor{yield: yield}) {
 			return

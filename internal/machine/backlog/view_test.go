@@ -26,7 +26,7 @@ func TestAWalkDoesNotCopyTheRequeuedMessages(t *testing.T) {
 	inOrder := uint64(0)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	v.each(func(e Entry) bool {
+	v.Each(func(e Entry) bool {
 		if e.Seq != inOrder+1 {
 			return false
 		}

@@ -191,6 +191,15 @@ func (b *bodies) refs() []refList {
 	return all
 }
 
+// redactor returns that for the commands of a home. It changes nothing if nothing was ever erased.
+func (b *bodies) redactor(home int) *machine.Redactor {
+	var queues []*machine.Queue
+	if b.LastErasure() != 0 {
+		queues = slices.DeleteFunc(slices.Clone(b.Order), func(q *machine.Queue) bool { return b.Home[q.Def.ID] != home })
+	}
+	return machine.RedactorOf(queues)()
+}
+
 // segmentBytes is less than a broker's own, since a segment is put together in memory.
 const segmentBytes = 4 << 20
 
@@ -203,6 +212,7 @@ func (b *bodies) write(ctx context.Context, w io.Writer) error {
 	var cmd []byte
 	for home := range refs {
 		before[home] = records
+		redactor := b.redactor(home)
 		for ref := range refs[home].all {
 			records++
 			if records%1024 == 1 && ctx.Err() != nil {
@@ -212,6 +222,7 @@ func (b *bodies) write(ctx context.Context, w io.Writer) error {
 			if err != nil {
 				return err
 			}
+			redactor.Redact(uint64(ref), cmd)
 			if err := out.Add(cmd); err != nil {
 				return err
 			}

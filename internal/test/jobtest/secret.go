@@ -42,8 +42,8 @@ func neighbour(i int) bourse.Message {
 	return bourse.Message{RoutingKey: SecretQueue, ID: fmt.Sprint("neighbour", i), Body: fmt.Append(nil, "body", i), Delay: delay}
 }
 
-// FinishSecret leaves a finished job in a history. The job is published in one batch with others that stay, fails, dies, is replayed, and
-// has all kinds of content, both short and long.
+// FinishSecret leaves a finished job in a history. The job is published in one transaction with others that stay, fails, dies, is
+// replayed, and has all kinds of content, both short and long. Its ack publishes another job that stays.
 func FinishSecret(t *testing.T, b *bourse.Broker) {
 	ctx := t.Context()
 	history := bourse.History{Window: 1000 * time.Hour}
@@ -51,7 +51,7 @@ func FinishSecret(t *testing.T, b *bourse.Broker) {
 		bourse.Queue{Name: SecretQueue, History: history, DeadLetter: bourse.DeadLetter{RoutingKey: secretDeadQueue}}))
 	long := func(kind string) string { return secret + kind + strings.Repeat(" ", 3000) }
 	var batch []bourse.Message
-	for i := range neighbours {
+	for i := range neighbours - 1 {
 		batch = append(batch, neighbour(i))
 		if i == neighbours/2 {
 			batch = append(batch, bourse.Message{
@@ -60,7 +60,7 @@ func FinishSecret(t *testing.T, b *bourse.Broker) {
 			})
 		}
 	}
-	require.NoError(t, b.PublishBatch(ctx, batch))
+	require.NoError(t, b.PublishAtomic(ctx, batch))
 
 	attempt := func(queue string, h bourse.Handler) {
 		require.NoError(t, b.WorkOne(ctx, queue, h, bourse.WorkOptions{}))
@@ -85,7 +85,8 @@ func FinishSecret(t *testing.T, b *bourse.Broker) {
 			return nil
 		})(ctx, d)
 		require.NoError(t, err)
-		return d.SetResult([]byte(secret + "result"))
+		require.NoError(t, d.SetResult([]byte(long("result"))))
+		return d.AckAndPublish(ctx, neighbour(neighbours-1))
 	})
 	for {
 		if j, err := b.Job(ctx, SecretQueue, SecretID); err == nil && j.State == bourse.JobDone {

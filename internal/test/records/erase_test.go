@@ -5,6 +5,7 @@ package records
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -17,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/jobtest"
@@ -120,6 +122,70 @@ func TestErasedJobLeavesBackupsAndDirectory(t *testing.T) {
 	}
 }
 
+// A transaction is redacted for the erased job, and stays whole for the others, whatever their state.
+func TestErasureSparesTheJobsOfTheSameCommand(t *testing.T) {
+	q := bourse.Queue{Name: "q", History: bourse.History{Window: 24 * time.Hour}}
+	run(t, bourse.Options{}, func(h *host) {
+		var all []bourse.Message
+		for _, id := range []string{"erased", "done", "unacked", "delayed", "ready"} {
+			all = append(all, bourse.Message{RoutingKey: "q", ID: id, Body: []byte("body of " + id)})
+		}
+		h.ok(h.PublishAtomic(h.ctx, all))
+		get := func() *bourse.Delivery {
+			d, err := h.Get(h.ctx, "q")
+			h.ok(err)
+			return d
+		}
+		h.ok(get().Ack())
+		done, result := get(), bytes.Repeat([]byte("result"), 100)
+		get()
+		h.ok(get().NackAfter(time.Hour))
+		h.ok(done.SetResult(result))
+		h.ok(done.AckAndPublish(h.ctx, bourse.Message{RoutingKey: "q", ID: "next", Body: []byte("body of erased too"), Delay: time.Hour}))
+		h.ok(h.Cancel(h.ctx, h.job("next").Locator))
+		h.ok(errors.Join(h.EraseJob(h.ctx, "q", "erased"), h.EraseJob(h.ctx, "q", "next")))
+
+		backup := h.backup()
+		require.False(h, bytes.Contains(backup, []byte("body of erased")))
+		check := func() {
+			for _, m := range all[1:] {
+				require.Equal(h, m.Body, h.job(m.ID).Body)
+			}
+			require.Equal(h, result, h.job("done").Result)
+		}
+		h.ok(h.Compact(h.ctx))
+		check()
+		h.ok(h.Close())
+		h.fs = new(storage.MemFS)
+		h.ok(storage.Restore(h.fs, "data", bytes.NewReader(backup)))
+		h.open()
+		check()
+	}, q)
+}
+
+func TestErasedStepLeavesTheCommandOfItsFlow(t *testing.T) {
+	q := bourse.Queue{Name: "q", History: bourse.History{Window: 24 * time.Hour}}
+	run(t, bourse.Options{}, func(h *host) {
+		kind := bourse.Kind[string]{Name: "k", Queue: "q"}
+		_, err := flow.Start(h.ctx, h.Broker, flow.Flow{Steps: flow.Chain(
+			flow.NewStep("a", kind, "args of erased"), flow.NewStep("b", kind, "args of ready"), flow.NewStep("c", kind, "args of held"),
+		)})
+		h.ok(err)
+		next := func() string {
+			synctest.Wait()
+			d, err := h.Get(h.ctx, "q")
+			h.ok(err)
+			h.ok(d.AckSync(h.ctx))
+			return string(d.Body)
+		}
+		next()
+		h.ok(h.EraseJob(h.ctx, "q", h.done("q")[0]))
+		require.False(h, bytes.Contains(h.backup(), []byte("args of erased")))
+		h.ok(h.Compact(h.ctx))
+		require.Equal(h, `"args of ready""args of held"`, next()+next())
+	}, q)
+}
+
 // Without its checkpoint, a restored directory is replayed from records of which the backup has left some out.
 func TestRepairOfABackupWithoutErasedJobs(t *testing.T) {
 	dir := t.TempDir()
@@ -132,7 +198,7 @@ func TestRepairOfABackupWithoutErasedJobs(t *testing.T) {
 		h.ok(os.WriteFile(checkpoints[0], []byte("corrupt"), 0o600))
 		report, err := bourse.Repair(h.ctx, dir)
 		h.ok(err)
-		require.Equal(h, int(brokertest.Stats(h, h.Broker, jobtest.SecretQueue).Delayed), report.Messages)
+		require.GreaterOrEqual(h, report.Messages, int(brokertest.Stats(h, h.Broker, jobtest.SecretQueue).Delayed))
 	})
 }
 

@@ -70,8 +70,8 @@ type PackPolicy interface {
 	// PacksThoroughly reports whether the snapshots of a group should pack all blocks that are at least one eighth garbage.
 	PacksThoroughly(groupID uint64) bool
 
-	// Scrubs reports whether such a snapshot should pack all blocks that have any garbage.
-	Scrubs() bool
+	// Scrubs reports whether such a snapshot should pack all blocks that have any garbage. The redactor may be nil.
+	Scrubs(groupID uint64) (storage.Redactor, bool)
 
 	// RoomToPack reports whether such a snapshot may write so many bytes.
 	RoomToPack(bytes int64) bool
@@ -84,7 +84,7 @@ func (unlimited) HasRoom(int64) bool                                      { retu
 func (unlimited) AwaitRoom(int64, <-chan struct{}) bool                   { return true }
 func (unlimited) WithinFreeSpace(state io.WriterTo, _ func()) io.WriterTo { return state }
 func (unlimited) PacksThoroughly(uint64) bool                             { return false }
-func (unlimited) Scrubs() bool                                            { return false }
+func (unlimited) Scrubs(uint64) (storage.Redactor, bool)                  { return nil, false }
 func (unlimited) RoomToPack(int64) bool                                   { return true }
 
 // NewInLog returns an empty store for a replica.

@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/storage"
 )
 
 // This file has what an InLog does when a snapshot is taken or restored.
@@ -26,7 +27,7 @@ func (l *InLog) Capture(m *Captured) {
 	all := l.list(true)
 	var sparse []block
 	thorough := l.packing.PacksThoroughly(l.groupID)
-	scrub := thorough && l.packing.Scrubs()
+	redactor, scrub := l.packing.Scrubs(l.groupID)
 	for _, b := range l.blocks {
 		if b.live > 0 && (thorough || b.live < int(b.RepackBelow)) && (scrub || b.Size >= minPackedBytes) {
 			b.refs = slices.DeleteFunc(slices.Clone(b.refs), func(r uint32) bool { return r&maxRefs == 0 })
@@ -43,7 +44,7 @@ func (l *InLog) Capture(m *Captured) {
 	m.Refer = func(stop <-chan struct{}) {
 		for some := range slices.Chunk(sparse, putBytes/raftentry.MaxBatchBytes*4) {
 			if !chansync.IsClosed(stop) {
-				l.pack(all, some, thorough, scrub)
+				l.pack(all, some, thorough, scrub, redactor)
 			}
 		}
 		l.store.Offer(l.ReplicaInfo(), all)
@@ -66,7 +67,7 @@ func (l *InLog) noteCapturedLocked() {
 // pack copies the live commands out of blocks that are more than half garbage, so that one old message does not keep its whole batch on
 // disk. If thorough is set, one eighth of garbage is enough, and with scrub one dead command. pack updates all, which lists the blocks of
 // the snapshot. After an error the blocks stay as they are.
-func (l *InLog) pack(all []raftlog.Block, sparse []block, thorough, scrub bool) {
+func (l *InLog) pack(all []raftlog.Block, sparse []block, thorough, scrub bool, redactor storage.Redactor) {
 	var p Packer
 	var record []byte
 	var packs [][]byte
@@ -79,11 +80,15 @@ func (l *InLog) pack(all []raftlog.Block, sparse []block, thorough, scrub bool) 
 			continue
 		}
 		c := contentOf(record)
+		redacted := false
 		for _, r := range b.refs {
+			if redactor != nil && redactor.Redact(uint64(raftentry.RefAt(b.Index, r>>8)), c.command(r>>8)) {
+				redacted = true
+			}
 			p.Add(r>>8, c.command(r>>8))
 		}
 		pack := p.Pack()
-		if len(pack) < len(record)/2 || thorough && len(pack) < len(record)*7/8 || scrub && len(b.refs) < c.count() {
+		if len(pack) < len(record)/2 || thorough && len(pack) < len(record)*7/8 || scrub && len(b.refs) < c.count() || redacted {
 			packs = append(packs, pack)
 			packed = append(packed, b)
 			bytes += int64(len(pack))

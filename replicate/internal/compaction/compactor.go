@@ -34,7 +34,7 @@ type Compactor struct {
 	running     chansync.KeyedMutex // lets one call of Compact or Scrub run at a time
 	groupID     atomic.Uint64       // the group whose snapshots pack thoroughly; 0 if none
 	lackedSpace atomic.Bool         // the running Compact has skipped work for lack of disk space
-	scrubbing   atomic.Bool
+	scrubbed    atomic.Pointer[scrubbedGroup]
 }
 
 // Env is what compaction needs from its node.
@@ -110,7 +110,7 @@ func (c *Compactor) inTurn(ctx context.Context, work func(context.Context) error
 }
 
 func (c *Compactor) shrink(ctx context.Context) error {
-	if err := c.eachGroup(ctx, (*Policy).shrink); err != nil {
+	if err := c.eachGroup(ctx, func(ctx context.Context, g *Policy) error { return g.shrink(ctx) }); err != nil {
 		return err
 	}
 	if c.env.Host.LogStore() != nil { // Dragonboat's Pebble store frees what was cut by itself
@@ -122,11 +122,11 @@ func (c *Compactor) shrink(ctx context.Context) error {
 }
 
 // eachGroup calls snapshot for one group after the other, and makes that group pack thoroughly meanwhile.
-func (c *Compactor) eachGroup(ctx context.Context, snapshot func(*Policy, context.Context) error) error {
+func (c *Compactor) eachGroup(ctx context.Context, snapshot func(context.Context, *Policy) error) error {
 	defer c.groupID.Store(0)
 	for _, g := range c.env.Groups() {
 		c.groupID.Store(g.groupID)
-		if err := snapshot(g, ctx); errors.Is(err, storage.ErrDiskFull) {
+		if err := snapshot(ctx, g); errors.Is(err, storage.ErrDiskFull) {
 			c.lackedSpace.Store(true) // the other groups may free space
 		} else if err != nil {
 			return err

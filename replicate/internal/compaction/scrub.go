@@ -8,6 +8,7 @@ import (
 	"fmt"
 
 	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/storage"
 )
 
 // Scrub does what replicate.Node.Scrub describes.
@@ -22,9 +23,7 @@ func (c *Compactor) Scrub(ctx context.Context, erasure uint64, prepare func() er
 		if err := prepare(); err != nil {
 			return err
 		}
-		c.scrubbing.Store(true)
-		defer c.scrubbing.Store(false)
-		if err := c.eachGroup(ctx, (*Policy).scrub); err != nil {
+		if err := c.eachGroup(ctx, c.scrubGroup); err != nil {
 			return err
 		}
 		if err := c.spaceErr(); err != nil || store == nil {
@@ -37,6 +36,22 @@ func (c *Compactor) Scrub(ctx context.Context, erasure uint64, prepare func() er
 		}
 		return store.Scrub(ctx, note)
 	})
+}
+
+// scrubbedGroup is the group that Scrub is working on.
+type scrubbedGroup struct {
+	id       uint64
+	redactor storage.Redactor // may be nil
+}
+
+func (c *Compactor) scrubGroup(ctx context.Context, g *Policy) error {
+	scrubbed := scrubbedGroup{id: g.groupID}
+	if m, ok := g.replica.Machine().(interface{ Redactor() storage.Redactor }); ok {
+		scrubbed.redactor = m.Redactor()
+	}
+	c.scrubbed.Store(&scrubbed)
+	defer c.scrubbed.Store(nil)
+	return g.scrub(ctx)
 }
 
 // scrubAttempts is the number of snapshots after which a scrub stops waiting for a follower that catches up.
@@ -56,5 +71,10 @@ func (c *Policy) scrub(ctx context.Context) error {
 	return fmt.Errorf("the log of Raft group %d is still needed by a follower that catches up", c.groupID)
 }
 
-// Scrubs reports whether Scrub is running.
-func (c *Compactor) Scrubs() bool { return c.scrubbing.Load() }
+// Scrubs implements bodystore.PackPolicy.
+func (c *Compactor) Scrubs(groupID uint64) (storage.Redactor, bool) {
+	if g := c.scrubbed.Load(); g != nil && g.id == groupID {
+		return g.redactor, true
+	}
+	return nil, false
+}

@@ -30,7 +30,7 @@ func (s *Store) Shrink(ctx context.Context) error {
 // Scrub removes all records without references from the files, and then stores a note; see storage.Log.Scrub. It must not run concurrently
 // with itself or with Shrink.
 func (s *Store) Scrub(ctx context.Context, note []byte) error {
-	if err := s.log.Scrub(ctx, func() error { return s.checkpointNow(ctx) }); err != nil {
+	if err := s.log.Scrub(ctx, nil, func() error { return s.checkpointNow(ctx) }); err != nil {
 		return err
 	}
 	return s.log.SetScrubNote(note)
