@@ -202,6 +202,8 @@ func (o *Offsite) plain() offsite.Options {
 // by itself where that is worthwhile. Compact also rewrites segments that are at least one eighth garbage, and makes Close delete the
 // preallocated segments. In a cluster, Compact shrinks the directory of this node only.
 //
+// After EraseJob, Compact first removes the erased bytes, which waits for running backups and for a bucket that is behind.
+//
 // Compact blocks until it is done, and needs free space for a few segments. The broker keeps running, more slowly. An error leaves the
 // directory intact, and keeps the progress so far. Errors: an *InvalidError for a custom Engine, ErrDiskFull, ErrClosed, ErrStorage,
 // a *storage.CorruptError for data that cannot be copied, or ctx.Err().

@@ -181,8 +181,9 @@ type JobPage struct {
 // EraseJob erases the history of each job with an ID, in a queue or with "" in all queues. A finished job is forgotten. A job that is still
 // in a queue, or is a dead letter, only loses its attempts; to be rid of it, Cancel it first. Queue.Status keeps its outcome and result.
 //
-// The erasure is durable when EraseJob returns. The bytes stay in the log's files until their space is reused, and in earlier backups.
-// The errors are those of Job.
+// The erasure is durable when EraseJob returns, and no later backup has the bytes. A minute later each running node removes them from its
+// directory, and any other node when it starts. They leave a bucket within Keep + Keep/12 after that. See "Arguments outlive the ack" in
+// docs/guide/find-and-fix.md for what can delay this. The errors are those of Job.
 func (b *Broker) EraseJob(ctx context.Context, queue, id string) error {
 	failed := ErrNotFound
 	missed, err := b.eachJob(ctx, queue, id, func(j *backend.Job) bool {
