@@ -52,6 +52,9 @@ type DeadLetter struct {
 // ParkingQueue is the built-in dead-letter queue, for messages that were rejected or exceeded the retry limit and reached no other queue.
 // It always exists, is durable, and can be consumed like any queue. It cannot be declared, bound or deleted.
 //
+// For a caller with permissions by queue, a parked message also needs the permission to read the queue where it last died. Without that,
+// queries and changes leave it out, and a Get or a consumer that reaches it is refused.
+//
 // It has no limit and no TTL, unless Broker.Update gives it MaxMessages, MaxBytes, Overflow or TTL. What it evicts or expires is dropped
 // and counted. With the default Overflow, dead letters wait in their own queues while it is full.
 const ParkingQueue = "bourse.parked"

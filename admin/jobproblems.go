@@ -91,7 +91,7 @@ func (k problemKind) isOfJobs() bool {
 
 // jobProblemToJSON describes p, without what the view hides.
 func jobProblemToJSON(p bourse.JobProblem, view View) problemJSON {
-	if !view.reads(p.Queue) {
+	if !view.reads(p.Queue) || view.Reads != nil && p.Queue == bourse.ParkingQueue { // A parked job may come from any queue.
 		(*model.JobProblem)(&p).Withhold()
 	}
 	if view.User != "" { // The worker may be the connection of another user.

@@ -16,7 +16,8 @@ const (
 	// binding. Together with Configure it is needed to change the DeadLetter of a queue or the Alternate of an exchange that exists. It
 	// allows Status. It is also needed to reschedule, to read or erase the history, and for LargestGroups and ConfiguredGroups. It
 	// shows the messages of the schedules for that queue. A new queue or exchange needs it if the client could read its DeadLetter or
-	// Alternate. Backup needs it on every queue, and a delay queue on every queue behind its exchange.
+	// Alternate. Backup needs it on every queue, and a delay queue on every queue behind its exchange. A message in
+	// bourse.ParkingQueue also needs it on the queue where it last died.
 	Consume Action = "consume"
 	// Configure is needed on a queue, exchange or schedule to declare, update or delete it, on a queue or schedule to pause it, and on a
 	// schedule to run it, together with Publish on its target. Pausing or limiting a message group needs it on the queue.

@@ -188,6 +188,11 @@ func (c *session) mayRedirect(ctx context.Context, ds []model.Declaration) error
 		read := Access{Action: Consume}
 		switch d := d.(type) {
 		case model.Settings:
+			if access := c.parkedAccess(d.Name); access != nil { // a limit or a TTL drops the dead letters of all queues
+				if err := access.CheckAll(ctx); err != nil {
+					return err
+				}
+			}
 			read.Queue = d.Name
 		case route.Exchange:
 			read.Exchange = d.Name

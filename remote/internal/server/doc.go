@@ -44,6 +44,7 @@
 //   - operator.go: the limited session of the CLI at a node that has had no majority yet
 //   - backup.go: sending a backup in pieces
 //   - access.go, revoke.go: permissions; ending what has lost its permission
+//   - parked.go: the further permission that a parked message needs
 //   - detours.go: the permissions for delay queues, and for new routes of dead letters
 //   - userid.go: the AMQP user-id of a message
 package server

@@ -16,19 +16,19 @@ func init() {
 		if err := c.mayUse(ctx, Consume, a.Queue); err != nil {
 			return nil, err
 		}
-		return c.backend.LargestGroups(ctx, a.Queue, a.N)
+		return c.visible().LargestGroups(ctx, a.Queue, a.N)
 	})
 	handle(protocol.GroupStats, afterPublishes, func(c *session, ctx context.Context, a protocol.Group) (model.GroupStats, error) {
 		if err := c.mayTrack(ctx, a.Queue); err != nil { // a publisher may want to know how full its group is
 			return model.GroupStats{}, err
 		}
-		return c.backend.GroupStats(ctx, a.Queue, a.Group)
+		return c.visible().GroupStats(ctx, a.Queue, a.Group)
 	})
 }
 
 // hideGroupIDs withholds the IDs in the statistics of a queue, unless the client may consume from it. Any client may read the figures.
 func (c *session) hideGroupIDs(ctx context.Context, stats *backend.QueueStats) {
-	if listsGroups(stats) && c.mayUse(ctx, Consume, stats.Name) != nil {
+	if listsGroups(stats) && c.mayReadAllIn(ctx, stats.Name) != nil {
 		eraseGroupIDs(stats)
 	}
 }
@@ -41,7 +41,7 @@ func (c *session) hideProblemDetails(ctx context.Context, problems []model.JobPr
 		if p.Worker != "" && c.may(Access{Action: Administer}) != nil {
 			p.Worker = ""
 		}
-		if c.mayUse(ctx, Consume, p.Queue) != nil {
+		if c.mayReadAllIn(ctx, p.Queue) != nil {
 			p.Withhold()
 		}
 	}

@@ -21,7 +21,7 @@ func init() {
 		if err := c.mayUse(ctx, Consume, a.Queue); err != nil {
 			return 0, err
 		}
-		return c.backend.Purge(ctx, a.Queue)
+		return c.visible().Purge(ctx, a.Queue)
 	})
 	handleAction(protocol.Pause, afterPublishes, func(c *session, ctx context.Context, a protocol.Pausing) error {
 		if err := c.mayUse(ctx, Configure, a.Queue); err != nil {
@@ -188,14 +188,18 @@ func (c *session) change(ctx context.Context, a protocol.Changing) error {
 	if err := c.mayLocate(ctx, a.Locator); err != nil {
 		return err
 	}
-	return c.backend.Change(ctx, a.Locator, a.Change)
+	return c.visible().Change(ctx, a.Locator, a.Change)
 }
 
 func (c *session) peek(ctx context.Context, l backend.Locator) (backend.Browsed, error) {
+	return c.peekIn(ctx, c.visible(), l)
+}
+
+func (c *session) peekIn(ctx context.Context, visible backend.Querier, l backend.Locator) (backend.Browsed, error) {
 	if err := c.mayLocate(ctx, l); err != nil {
 		return backend.Browsed{}, err
 	}
-	m, err := c.backend.Peek(ctx, l)
+	m, err := visible.Peek(ctx, l)
 	c.showJournal(&m.Journal)
 	return m, err
 }
@@ -236,8 +240,10 @@ func (c *session) replay(ctx context.Context, a protocol.Replaying) ([]backend.R
 	outcomes := make([]backend.ReplayOutcome, len(a.Moves))
 	var moves []backend.Revision
 	var places []int
+	visible := c.visible()
+	mayReturnTo := memoize(func(queue string) error { return c.may(Access{Action: Publish, Queue: queue}) })
 	for i, l := range a.Moves {
-		m, err := c.peek(ctx, l)
+		m, err := c.peekIn(ctx, visible, l)
 		switch {
 		case errors.Is(err, engine.ErrNotFound), err == nil && m.Err == nil && len(m.Deaths) == 0:
 			outcomes[i].Skipped = true
@@ -246,7 +252,7 @@ func (c *session) replay(ctx context.Context, a protocol.Replaying) ([]backend.R
 		case m.Err != nil:
 			outcomes[i].Failure = errtext.Errorf("message %d: %w", m.Position.Number(), m.Err)
 		default:
-			outcomes[i].Failure = c.may(Access{Action: Publish, Queue: m.Deaths[0].Queue})
+			outcomes[i].Failure = mayReturnTo(m.Deaths[0].Queue)
 			if outcomes[i].Failure == nil {
 				moves = append(moves, revisionOf(l, &m))
 				places = append(places, i)
@@ -266,7 +272,7 @@ func (c *session) browse(ctx context.Context, r backend.BrowseRequest) (page pro
 	}
 	err = c.mayUse(ctx, Consume, r.Queue)
 	if err == nil {
-		page.Messages, page.Next, err = c.backend.Browse(ctx, r, nil)
+		page.Messages, page.Next, err = c.visible().Browse(ctx, r, nil)
 	}
 	for i := range page.Messages {
 		c.showJournal(&page.Messages[i].Journal)
@@ -282,7 +288,7 @@ func (c *session) arrivals(ctx context.Context, a protocol.Following) (found bac
 	if err != nil {
 		return found, err
 	}
-	found, err = c.backend.Arrivals(ctx, a.Queue, a.After, a.Limit)
+	found, err = c.visible().Arrivals(ctx, a.Queue, a.After, a.Limit)
 	var bodies [][]byte
 	for i := range found.Messages {
 		c.showJournal(&found.Messages[i].Journal)
