@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/internal/backend"
@@ -17,9 +18,9 @@ import (
 type View struct {
 	// ReadOnly is like Options.ReadOnly.
 	ReadOnly bool
-	// Reads, if not nil, reports whether the user may see the messages, jobs and groups of a queue. Flows and the messages of schedules
-	// can concern any queue, so they are then hidden. It implies ReadOnly, since a change could move messages to a queue that the user
-	// reads. A message in bourse.ParkingQueue is also hidden unless Reads accepts the queue in which it died.
+	// Reads, if not nil, reports whether the user may see the messages, jobs and groups of a queue. Flows, delay queues and the
+	// messages of schedules can concern any queue, so they are then hidden. It implies ReadOnly, since a change could move messages to a
+	// queue that the user reads. A message in bourse.ParkingQueue is also hidden unless Reads accepts the queue in which it died.
 	Reads func(queue string) bool
 	// User, if not empty, limits the lists of AMQP connections and of clients to those with this user name.
 	User string
@@ -54,7 +55,11 @@ func (s *server) readOnly(r *http.Request) bool {
 	return s.opts.ReadOnly || v.ReadOnly || v.Reads != nil
 }
 
-func (v View) reads(queue string) bool { return v.Reads == nil || v.Reads(model.DeclaredName(queue)) }
+func (v View) reads(queue string) bool {
+	return v.Reads == nil || !isDelayQueue(queue) && v.Reads(model.DeclaredName(queue))
+}
+
+func isDelayQueue(name string) bool { return strings.HasPrefix(name, bourse.DelayQueueName("")) }
 
 // restrict returns the context for the calls of a request. Its searches skip the queues that v hides, and their parked messages.
 func (v View) restrict(ctx context.Context) context.Context {
@@ -77,7 +82,7 @@ func (v View) check(to *route, r *request) error {
 	switch {
 	case v.Reads == nil, slices.Contains(routesWithoutMessages, to.path):
 	case to.path == jobSearchPath, to.path == "job-records/{job}": // They check each queue that they read; see restrict.
-	case !strings.HasPrefix(to.path, "queues/{name}/"), to.path == "queues/{name}/flows":
+	case !strings.HasPrefix(to.path, "queues/{name}/"), to.path == "queues/{name}/flows", isDelayQueue(r.name):
 		return apierror.New("denied", "this needs the permission to read all queues")
 	case !v.reads(r.name):
 		return apierror.New("denied", "this needs the permission to read queue %.255q", r.name)
