@@ -19,8 +19,11 @@ func TestScrub(t *testing.T) {
 			fs, a := new(MemFS), newApp()
 			require.NoError(t, a.open("log", Options{FS: fs, SegmentBytes: testSegment, Spare: 6}, nil))
 			defer a.log.Close()
-			require.NoError(t, a.work(rand.New(rand.NewSource(seed)), 150))
-			scattered(t, a, 300, 7)
+			if seed%2 == 0 { // Otherwise there are too few copies to overwrite the spares.
+				require.NoError(t, a.work(rand.New(rand.NewSource(seed)), 150))
+			}
+			scattered(t, a, 600, 10+40*int(seed))
+			synctest.Wait() // The preallocator reuses the files that the last checkpoint has freed.
 			require.NoError(t, a.log.Scrub(t.Context(), nil, func() error { return a.writeCheckpoint(2) }))
 			require.NoError(t, a.check())
 
