@@ -244,6 +244,7 @@ func permissionCases() []permissionCase {
 		ackAndPublish,
 
 		needs(protocol.AddSteps, stepsIn("new", "q"), publish),
+		needs(protocol.AddSteps, stepsIn("f"), queue(Publish, "r"), queue(Publish, "s")),
 		needs(protocol.AddSteps, child, publish, queue(Consume, "r")),
 		needs(protocol.AddSteps, closing, queue(Publish, "s")),
 		needs(protocol.AddSteps, stepsIn("queueless", "q"), publish, administer),
@@ -467,6 +468,17 @@ func TestAFlowWithoutSteps(t *testing.T) {
 			c.allowOnly(Access{Action: Publish, Queue: "r"})
 			require.False(c, p.refused(c), p.request)
 		}
+	})
+}
+
+// With AMQPRules one permission allows publishing to every queue. A step in a queue of its own would give such a client the results.
+func TestAPublisherCannotJoinAFlowThatItMayNotRead(t *testing.T) {
+	withGuardedClient(t, func(c *guardedClient) {
+		c.srv.AMQPRules = true
+		c.allowAllBut(Access{Action: Consume, Queue: "s"}, Access{Action: Bind, Queue: "s"})
+		require.True(c, needs(protocol.AddSteps, stepsIn("open", "q")).refused(c))
+		c.allowAllBut(Access{Action: Consume, Queue: "s"})
+		require.False(c, needs(protocol.AddSteps, stepsIn("open", "q")).refused(c))
 	})
 }
 
