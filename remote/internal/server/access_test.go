@@ -236,7 +236,7 @@ func permissionCases() []permissionCase {
 		needs(protocol.Replace, protocol.Replacing{Locator: at}, consume, publish),
 		hides(protocol.Replay, protocol.Replaying{Moves: []backend.Locator{dead}}, func(_ *guardedClient, r []backend.ReplayOutcome) bool {
 			return !r[0].Moved
-		}, queue(Consume, bourse.ParkingQueue), publish),
+		}, queue(Consume, bourse.ParkingQueue), consume, publish),
 		needs(protocol.Attach, attaching, consume),
 		needs(protocol.AttachExtending, protocol.Attaching{Consumer: 20, Queue: "q", Options: attaching.Options}, consume),
 		needs(protocol.Get, protocol.Getting{Consumer: 3, Queue: "q"}, consume),
