@@ -213,10 +213,13 @@ func TestPermissions(t *testing.T) {
 		"edit": {needs{consume, publish}, func(c *bourse.Broker, l bourse.Locator) error {
 			return c.Edit(ctx, l, func(*bourse.Message) error { return nil })
 		}},
-		"replay": {needs{queue(remote.Consume, bourse.ParkingQueue), publish}, func(c *bourse.Broker, _ bourse.Locator) error {
+		"replay": {needs{queue(remote.Consume, bourse.ParkingQueue), publish, consume}, func(c *bourse.Broker, _ bourse.Locator) error {
 			r, err := c.Replay(ctx, bourse.ParkingQueue, bourse.ReplayOptions{})
 			if len(r.Failures) > 0 {
 				return r.Failures[0].Err
+			}
+			if err == nil && r.Moved == 0 { // a parked message that the client may not read is left out
+				return remote.ErrDenied
 			}
 			return err
 		}},
