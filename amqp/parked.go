@@ -19,8 +19,8 @@ func (a *Access) reads(queue string) bool { return a.allows(mayRead, queue) }
 
 // parkedCheck checks the deliveries of one consumer or get. The zero value is ready for use.
 type parkedCheck struct {
-	of     *Access // the permissions that access has asked
-	access *backend.ParkedAccess
+	access   *backend.ParkedAccess
+	rechecks uint64 // currentAccess.rechecks when access was made
 }
 
 // check returns an error if the client of c may not have d.
@@ -28,9 +28,9 @@ func (p *parkedCheck) check(c *connection, d *bourse.Delivery) error {
 	if d.Queue != bourse.ParkingQueue {
 		return nil
 	}
-	if now := c.access.Load(); now != p.of {
-		p.of = now
-		p.access = backend.NewParkedAccess(backend.PartsOf(c.broker).Backend, now.reads)
+	if now := c.access.rechecks.Load(); p.access == nil || now != p.rechecks {
+		p.rechecks = now
+		p.access = backend.NewParkedAccess(backend.PartsOf(c.broker).Backend, c.access.Load().reads)
 	}
 	deaths := make([]model.Death, len(d.Deaths))
 	for i := range deaths {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -30,6 +31,17 @@ func TestParkedMessagesNeedTheirQueue(t *testing.T) {
 		t.Run(way.Name+"/relayed", func(t *testing.T) {
 			b := brokertest.Open(t, bourse.Options{})
 			way.Run(t, b, remotetest.Dial(t, remotetest.Serve(t, b, remote.ServerOptions{})))
+		})
+	}
+}
+
+func TestParkedMessagesNeedTheirQueueOverTime(t *testing.T) {
+	for _, way := range slices.Concat(parkedtest.Claims, amqp.SlowParkedWays) {
+		t.Run(way.Name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := brokertest.Open(t, bourse.Options{})
+				way.Run(t, b, b)
+			})
 		})
 	}
 }

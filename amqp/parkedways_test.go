@@ -6,10 +6,13 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"sync/atomic"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/parkedtest"
 )
 
@@ -23,6 +26,36 @@ func ParkedWays() []parkedtest.Way {
 		return serveBroker(s.T, s.Client(), Options{}).connect()
 	})
 	return slices.Concat(restrictedUser, restrictedListener)
+}
+
+// SlowParkedWays has the ways that wait for timers.
+var SlowParkedWays = []parkedtest.Way{
+	{Name: "AMQP/consume without acks", Left: parkedtest.Own, Try: func(s *parkedtest.Site) {
+		p := connectOnPipes(s, parkedtest.Reads)
+		p.consume(method{Queue: parkedtest.Queue})
+		p.expect(frame.BasicDeliver)
+		p.closed(accessRefused, `"payroll"`)
+	}},
+	{Name: "AMQP/permission withdrawn", Left: parkedtest.Own[1:], Try: func(s *parkedtest.Site) {
+		var withdrawn atomic.Bool
+		p := connectOnPipes(s, func(queue string) bool { return !withdrawn.Load() || parkedtest.Reads(queue) })
+		p.qos(1, false)
+		p.consume(method{Queue: parkedtest.Queue})
+		p.ack(p.expect(frame.BasicDeliver).DeliveryTag)
+		allowed := p.expect(frame.BasicDeliver)
+		s.Hidden = s.Hidden[1:]
+		withdrawn.Store(true)
+		brokertest.Elapse(10 * time.Second)
+		p.ack(allowed.DeliveryTag)
+		p.closed(accessRefused, `"payroll"`)
+	}},
+}
+
+func connectOnPipes(s *parkedtest.Site, reads func(string) bool) *peer {
+	l := newPipes()
+	login := func(context.Context, Credentials) (Access, error) { return Access{Read: reads}, nil }
+	serveOn(s.T, s.Served, Options{Login: login, AllowPlaintext: true}, l)
+	return newPeer(s.T, l.dial()).open(hello{})
 }
 
 func parkedWays(prefix string, connect func(*parkedtest.Site) *peer) []parkedtest.Way {

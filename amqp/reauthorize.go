@@ -6,7 +6,10 @@ import (
 )
 
 // currentAccess is the Access of a connection, which Reauthorize replaces.
-type currentAccess struct{ atomic.Pointer[Access] }
+type currentAccess struct {
+	atomic.Pointer[Access]
+	rechecks atomic.Uint64 // calls of checkConsumers, which outdate the answers that a parkedCheck remembers
+}
 
 func (a *currentAccess) allows(p permission, name string) bool { return a.Load().allows(p, name) }
 
@@ -58,6 +61,7 @@ func (c *connection) recheckConsumers() {
 
 // checkConsumers returns the reason to close c if it consumes a queue that it may not read, and otherwise nil.
 func (c *connection) checkConsumers() *exception {
+	c.access.rechecks.Add(1)
 	for _, queue := range c.consumedQueues() {
 		if err := c.permit(mayRead, c.vhost.queue(queue)); err != nil {
 			return &exception{code: connectionForced, reason: reasonOf(err), cause: err}

@@ -64,7 +64,7 @@ func (w Way) Run(t *testing.T, owner, served *bourse.Broker) {
 
 func describe(all []*bourse.Browsed) (lines []string) {
 	for _, m := range all {
-		lines = append(lines, fmt.Sprintf("%d %s %s %v: %d deliveries, %d failures", m.Seq, m.ID, m.Body, m.State, m.Deliveries, m.Failures))
+		lines = append(lines, fmt.Sprintf("%d %s %v: %d deliveries, %d failures", m.Seq, m.Body, m.State, m.Deliveries, m.Failures))
 	}
 	return lines
 }
@@ -82,8 +82,8 @@ func (s *Site) browse() (own []string, hidden []*bourse.Browsed) {
 }
 
 func (s *Site) fill() {
-	require.NoError(s, s.owner.Declare(s.Ctx, bourse.Queue{Name: "mail"}, bourse.Queue{Name: "payroll", Shards: 2}, bourse.Queue{Name: "gone"},
-		bourse.Queue{Name: "front", DeadLetter: bourse.DeadLetter{RoutingKey: "payroll"}}))
+	require.NoError(s, s.owner.Declare(s.Ctx, bourse.Queue{Name: "mail"}, bourse.Queue{Name: "payroll", Shards: 2},
+		bourse.Queue{Name: "gone"}, bourse.Queue{Name: "front", DeadLetter: bourse.DeadLetter{RoutingKey: "payroll"}}))
 	for _, queue := range []string{Queue, "mail"} {
 		_, err := s.owner.Purge(s.Ctx, queue)
 		require.NoError(s, err)

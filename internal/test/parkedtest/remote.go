@@ -2,6 +2,7 @@ package parkedtest
 
 import (
 	"context"
+	"net"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -104,16 +105,51 @@ func client(name string, left []string, try func(*Site, *bourse.Broker)) Way {
 func (s *Site) Client() *bourse.Broker { return s.dial(Reads) }
 
 func (s *Site) dial(reads func(string) bool) *bourse.Broker {
+	_, pipes := s.serve(reads)
+	return s.dialWith(pipes.Dial)
+}
+
+func (s *Site) serve(reads func(string) bool) (*remote.Server, *remotetest.Pipes) {
 	authorize := func(a remote.Access) bool { return a.Action != remote.Consume || reads(a.Queue) }
 	server, err := remote.NewServer(s.Served, remote.ServerOptions{Secret: remotetest.Secret, Authorize: authorize})
 	require.NoError(s, err)
 	pipes := remotetest.NewPipes()
 	go func() { _ = server.Serve(pipes) }() // ends with Shutdown, which waits for it
 	s.Cleanup(func() { require.NoError(s, server.Shutdown(context.Background())) })
-	b, err := remote.Dial(s.Ctx, "pipes:1", remote.Options{Token: remotetest.Token(s, "clerk"), Dialer: pipes.Dial})
+	return server, pipes
+}
+
+func (s *Site) dialWith(dialer func(context.Context, string, string) (net.Conn, error)) *bourse.Broker {
+	b, err := remote.Dial(s.Ctx, "pipes:1", remote.Options{Token: remotetest.Token(s, "clerk"), Dialer: dialer})
 	require.NoError(s, err)
 	s.Cleanup(func() { require.NoError(s, b.Close()) })
 	return b
+}
+
+// Claims has the ways of a client that takes a delivery to its next server. Served must not be a client.
+var Claims = []Way{
+	{Name: "remote/claim", Left: Own[1:], Try: func(s *Site) { require.NoError(s, ackAtNextServer(s, Reads)) }},
+	{Name: "remote/claim without the permission", Left: Own, Try: func(s *Site) {
+		require.Error(s, ackAtNextServer(s, func(queue string) bool { return queue == Queue }))
+	}},
+}
+
+func ackAtNextServer(s *Site, readsThere func(string) bool) error {
+	first, toFirst := s.serve(Reads)
+	_, toSecond := s.serve(readsThere)
+	b := s.dialWith(func(ctx context.Context, network, address string) (net.Conn, error) {
+		if conn, err := toFirst.Dial(ctx, network, address); err == nil {
+			return conn, nil
+		}
+		return toSecond.Dial(ctx, network, address)
+	})
+	sub, err := b.Subscribe(s.Ctx, Queue, bourse.SubscribeOptions{Prefetch: 1})
+	require.NoError(s, err)
+	defer sub.Close()
+	d, err := sub.Next(s.Ctx)
+	require.NoError(s, err)
+	require.NoError(s, first.Shutdown(s.Ctx))
+	return d.AckSync(s.Ctx)
 }
 
 func (s *Site) denied(err error) {

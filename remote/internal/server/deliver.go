@@ -141,9 +141,9 @@ func (d *consumer) send() {
 var slabs = sync.Pool{New: func() any { return new(payload.Slab) }}
 
 func (d *consumer) deliver(got *backend.Delivery, slab *payload.Slab) (bytes int) {
-	d.sendEpoch()        // the consumer may just have become the active one
-	if d.screen != nil { // it may hold the message for longer than the caller's slab lasts
-		slab = &d.screen.slab
+	d.sendEpoch() // the consumer may just have become the active one
+	if d.screen != nil {
+		slab = &d.screen.slab // it may hold the message for longer than the caller's slab lasts
 		slab.Rewind()
 	}
 	var m model.Message
