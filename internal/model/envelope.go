@@ -1,7 +1,9 @@
 package model
 
 import (
+	"bytes"
 	"encoding/hex"
+	"errors"
 	"time"
 	"unsafe"
 
@@ -108,10 +110,26 @@ func (m *Envelope) FindPlain(cmd []byte) bool {
 	return true
 }
 
-// FindIn is Find for one message of a transaction, which is what PartOf returns.
+var errCleared = errors.New("the message has left its queue, and its content has been erased")
+
+// FindIn is Find for one message of a transaction, which is what PartOf returns. A reader that is late, or Repair, may still refer to a
+// message that ClearParts has overwritten. FindIn fails for it, so that nobody takes the zeros for its content.
 func (m *Envelope) FindIn(part []byte) error {
 	r := wire.NewReader(part)
-	return m.findBehindTargets(&r)
+	err := m.findBehindTargets(&r)
+	if err == nil && m.isCleared() {
+		return errCleared
+	}
+	return err
+}
+
+// isCleared reports whether ClearParts has overwritten m. A message names an exchange or else a queue, and no name has a zero byte.
+func (m *Envelope) isCleared() bool {
+	name := m.Exchange
+	if len(name) == 0 {
+		name = m.RoutingKey
+	}
+	return len(name) > 0 && name[0] == 0 && len(bytes.TrimLeft(m.Body, "\x00")) == 0
 }
 
 func (m *Envelope) findBehindTargets(r *wire.Reader) error {

@@ -147,7 +147,7 @@ func DecodeTransaction(r *wire.Reader) Transaction {
 }
 
 // ClearParts overwrites with zeros the content of some messages in a command that has parts, and the result of its ack. The command still
-// decodes, since Repair may replay it.
+// decodes, since Repair may replay it, but FindIn refuses those messages.
 func ClearParts(cmd []byte, which func(part uint8) bool) {
 	r := wire.NewReader(cmd[CommandHeader:])
 	var count int
@@ -166,7 +166,7 @@ func ClearParts(cmd []byte, which func(part uint8) bool) {
 		part := wire.NewReader(r.Bytes())
 		var m Envelope
 		if which(uint8(i+1)) && m.findBehindTargets(&part) == nil {
-			for _, content := range [...][]byte{m.Headers, m.properties, m.Deaths, m.Body} {
+			for _, content := range [...][]byte{m.Exchange, m.RoutingKey, m.Headers, m.properties, m.moreKeys, m.Deaths, m.Body} {
 				clear(content)
 			}
 		}
