@@ -160,6 +160,9 @@ func (b *Broker) Update(ctx context.Context, d model.Declaration) error {
 	if err := b.checkByteLimits(ctx, updated); err != nil {
 		return err
 	}
+	if err := b.noteEndOfHistory(ctx, before, updated); err != nil {
+		return err
+	}
 	end, inSteps, err := b.Replicas.PrepareUpdates(ctx, updated)
 	defer end()
 	send := func(how commandlog.Durability) error {
@@ -184,6 +187,9 @@ func (b *Broker) Update(ctx context.Context, d model.Declaration) error {
 	}
 	b.warnOfMissingDeadLetterTargets(before, ds)
 	if err := b.awaitUpdates(ctx, b.Routes.Load().QueuesOf(q.Name)); err != nil {
+		return backend.UnknownOutcome(err)
+	}
+	if err := b.noteEndOfHistory(ctx, before, updated); err != nil {
 		return backend.UnknownOutcome(err)
 	}
 	return b.Replicas.AwaitReplicas(ctx, ds)

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/consumer"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -109,6 +110,17 @@ func (b *Broker) noteErasure(ctx context.Context) error {
 	}
 	_, err := b.Replicas.First.Log.Call(ctx, commandlog.LazilyEvenIfFull, machine.AppendErasureNote)
 	return err
+}
+
+// noteEndOfHistory is noteErasure if the updated queues switch off a history that they had before. As in EraseHistory, it is called both
+// before and after the change.
+func (b *Broker) noteEndOfHistory(ctx context.Context, before *topology.Topology, updated []model.QueueDef) error {
+	for _, def := range updated {
+		if had, _ := before.QueueByID(def.ID); had.KeepsHistory() && !def.KeepsHistory() {
+			return b.noteErasure(ctx)
+		}
+	}
+	return nil
 }
 
 func (b *Broker) NeedLargeValues(ctx context.Context) error {

@@ -38,6 +38,9 @@ func (b *Broker) Reconcile(ctx context.Context, opts backend.ReconcileOptions, d
 	if err != nil || opts.DryRun {
 		return planned, err
 	}
+	if err := b.noteEndOfHistory(ctx, b.Routes.Load(), updated); err != nil {
+		return done, err
+	}
 	end, inSteps, err := b.Replicas.PrepareUpdates(ctx, updated)
 	defer end()
 	if err != nil {
@@ -68,6 +71,9 @@ func (b *Broker) Reconcile(ctx context.Context, opts backend.ReconcileOptions, d
 	b.scheduler.wait.declared(ds)
 	b.warnOfMissingDeadLetterTargets(before, ds)
 	if err := b.awaitUpdates(ctx, everUpdated(b.Routes.Load(), ds)); err != nil {
+		return done, backend.UnknownOutcome(err)
+	}
+	if err := b.noteEndOfHistory(ctx, before, updated); err != nil {
 		return done, backend.UnknownOutcome(err)
 	}
 	return done, nil

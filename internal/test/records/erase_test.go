@@ -55,6 +55,13 @@ func (h *host) backup() []byte {
 
 func (h *host) erase() { h.ok(h.EraseJob(h.ctx, "", jobtest.SecretID)) }
 
+func (h *host) withoutHistory(queue string) bourse.Queue {
+	q, err := h.QueueContext(h.ctx, queue)
+	h.ok(err)
+	q.History = bourse.History{Window: bourse.NoHistory}
+	return q
+}
+
 func TestErasedJobLeavesBackupsAndDirectory(t *testing.T) {
 	for name, erase := range map[string]func(h *host){
 		"one job":   (*host).erase,
@@ -66,6 +73,11 @@ func TestErasedJobLeavesBackupsAndDirectory(t *testing.T) {
 			synctest.Wait()
 			require.Len(h, brokertest.Drain(h, h.Broker, jobtest.SecretQueue), 3000)
 			h.ok(h.EraseHistory(h.ctx, jobtest.SecretQueue))
+		},
+		"NoHistory by Update": func(h *host) { h.ok(h.Update(h.ctx, h.withoutHistory(jobtest.SecretQueue))) },
+		"NoHistory by Reconcile": func(h *host) {
+			_, err := h.Reconcile(h.ctx, bourse.ReconcileOptions{}, h.withoutHistory(jobtest.SecretQueue))
+			h.ok(err)
 		},
 		"in a checkpoint": func(h *host) {
 			h.ok(h.Compact(h.ctx))
@@ -188,18 +200,39 @@ func TestErasedStepLeavesTheCommandOfItsFlow(t *testing.T) {
 
 // Without its checkpoint, a restored directory is replayed from records of which the backup has left some out.
 func TestRepairOfABackupWithoutErasedJobs(t *testing.T) {
-	dir := t.TempDir()
 	run(t, bourse.Options{}, func(h *host) {
 		jobtest.FinishSecret(h.T, h.Broker)
 		h.erase()
-		h.ok(bourse.Restore(dir, bytes.NewReader(h.backup())))
-		checkpoints, err := filepath.Glob(filepath.Join(dir, "*.ckpt"))
-		h.ok(err)
-		h.ok(os.WriteFile(checkpoints[0], []byte("corrupt"), 0o600))
-		report, err := bourse.Repair(h.ctx, dir)
-		h.ok(err)
-		require.GreaterOrEqual(h, report.Messages, int(brokertest.Stats(h, h.Broker, jobtest.SecretQueue).Delayed))
+		require.GreaterOrEqual(h, h.repairBackup().Messages, int(brokertest.Stats(h, h.Broker, jobtest.SecretQueue).Delayed))
 	})
+}
+
+// Repair replays the transaction but not the ack, which the backup has left out. The erased job must not come back with a body of zeros.
+func TestRepairDoesNotReviveAnErasedJobOfATransaction(t *testing.T) {
+	q := bourse.Queue{Name: "q", History: bourse.History{Window: 24 * time.Hour}}
+	run(t, bourse.Options{}, func(h *host) {
+		h.ok(h.PublishAtomic(h.ctx, []bourse.Message{
+			{RoutingKey: "q", ID: jobtest.SecretID, Body: []byte("erased")},
+			{RoutingKey: "q", ID: "zeros", Body: make([]byte, 6)},
+		}))
+		d, err := h.Get(h.ctx, "q")
+		h.ok(err)
+		h.ok(d.AckSync(h.ctx))
+		h.erase()
+		require.Equal(h, 1, h.repairBackup().Messages)
+	}, q)
+}
+
+// repairBackup restores a backup, corrupts its checkpoint, and repairs it.
+func (h *host) repairBackup() bourse.RepairReport {
+	dir := h.TempDir()
+	h.ok(bourse.Restore(dir, bytes.NewReader(h.backup())))
+	checkpoints, err := filepath.Glob(filepath.Join(dir, "*.ckpt"))
+	h.ok(err)
+	h.ok(os.WriteFile(checkpoints[0], []byte("corrupt"), 0o600))
+	report, err := bourse.Repair(h.ctx, dir)
+	h.ok(err)
+	return report
 }
 
 func TestErasureWaitsForARunningBackup(t *testing.T) {
