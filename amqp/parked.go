@@ -12,7 +12,8 @@ import (
 // A parked message also needs the permission read for the queue that it comes from; see backend.ParkedAccess.
 
 // refusalGrace is how long a consumer that has reached a forbidden message has to settle the messages before it. Closing its channel at
-// once would requeue those, and they would never leave the queue.
+// once would requeue those, and they would never leave the queue. A no-ack consumer would lose them instead, since client libraries such as
+// amqp091-go drop their buffered deliveries with the channel. Nothing shows when it has read them, so it gets the whole time.
 const refusalGrace = 2 * time.Second
 
 func (a *Access) reads(queue string) bool { return a.allows(mayRead, queue) }
@@ -21,6 +22,7 @@ func (a *Access) reads(queue string) bool { return a.allows(mayRead, queue) }
 type parkedCheck struct {
 	access   *backend.ParkedAccess
 	rechecks uint64 // currentAccess.rechecks when access was made
+	passed   bool   // the client may have got a parked message
 }
 
 // check returns an error if the client of c may not have d.
@@ -36,7 +38,9 @@ func (p *parkedCheck) check(c *connection, d *bourse.Delivery) error {
 	for i := range deaths {
 		deaths[i] = model.Death(d.Deaths[i])
 	}
-	return p.access.Check(c.ctx, backend.MessageOf(&d.Message), deaths)
+	err := p.access.Check(c.ctx, backend.MessageOf(&d.Message), deaths)
+	p.passed = p.passed || err == nil
+	return err
 }
 
 // refuse ends a source that has reached a message which its client may not have. d is that message, or nil if a remote server has withheld
@@ -71,7 +75,11 @@ func (s *source) awaitSettled(ctx context.Context, cancel context.CancelFunc) (s
 	s.interrupt()
 	s.interrupt = cancel
 	c.mu.Unlock()
-	_ = backend.ConsumerOf(s.subscription).Drain(ctx) // closing the channel requeues what is left
+	if s.consumer.noAck && s.parked.passed {
+		<-ctx.Done()
+	} else {
+		_ = backend.ConsumerOf(s.subscription).Drain(ctx) // closing the channel requeues what is left
+	}
 	c.mu.Lock()
 	return s.stopped
 }

@@ -36,6 +36,14 @@ var SlowParkedWays = []parkedtest.Way{
 		p.expect(frame.BasicDeliver)
 		p.closed(accessRefused, `"payroll"`)
 	}},
+	{Name: "AMQP/consume no-ack has time to read", Left: parkedtest.Own[1:], Try: func(s *parkedtest.Site) {
+		p := connectOnPipes(s, parkedtest.Reads)
+		p.consume(method{Queue: parkedtest.Queue, NoAck: true})
+		p.expect(frame.BasicDeliver)
+		delivered := time.Now()
+		p.closed(accessRefused, `"payroll"`)
+		require.Equal(s, refusalGrace, time.Since(delivered))
+	}},
 	{Name: "AMQP/permission withdrawn", Left: parkedtest.Own[1:], Try: func(s *parkedtest.Site) {
 		var withdrawn atomic.Bool
 		p := connectOnPipes(s, func(queue string) bool { return !withdrawn.Load() || parkedtest.Reads(queue) })
@@ -74,9 +82,12 @@ func parkedWays(prefix string, connect func(*parkedtest.Site) *peer) []parkedtes
 	consume := func(noAck bool) func(*parkedtest.Site) {
 		return func(s *parkedtest.Site) {
 			p, m := connect(s), method{Queue: queue, NoAck: noAck}
+			if noAck { // a consumer that had got a message would be refused only after refusalGrace
+				p.call(method{ID: frame.BasicGet, Queue: queue, NoAck: true}, frame.BasicGetOk)
+			}
 			p.consume(m)
-			if first := p.delivered(strconv.Quote(own[0])); !noAck {
-				p.ack(first.DeliveryTag)
+			if !noAck {
+				p.ack(p.delivered(strconv.Quote(own[0])).DeliveryTag)
 			}
 			s.NoSecret(p.closed(accessRefused, reason).Text)
 			p.consume(m)
