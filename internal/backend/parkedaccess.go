@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/route"
 )
 
 // The dead letters of all queues meet in model.ParkingQueue, so the permission for that queue alone would reveal the messages of every
@@ -38,6 +39,9 @@ func NewParkedAccess(declared Follower, reads func(queue string) bool) *ParkedAc
 // wherever it had died before. Only the broker writes deaths, and an edit keeps them and the routing key.
 func originOf(m *model.Message, deaths []model.Death) string {
 	for i := range deaths {
+		if route.IsDelayQueue(deaths[i].Queue) { // it was meant for another queue, whose binding may be gone
+			return unknownOrigin
+		}
 		if deaths[i].Queue != model.ParkingQueue { // a message that is rejected there is parked again
 			return deaths[i].Queue
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
@@ -30,4 +31,12 @@ func TestParkedMessageWithoutDeaths(t *testing.T) {
 			require.ErrorIs(t, without.Check(t.Context(), &m, nil), ErrDenied)
 		}
 	}
+}
+
+func TestParkedMessageOfADelayedExchange(t *testing.T) {
+	deaths := []model.Death{{Queue: route.DelayQueueName("later"), Reason: model.ReasonUnroutable}}
+	all := NewParkedAccess(onlyParking{}, func(string) bool { return true })
+	require.NoError(t, all.Check(t.Context(), new(model.Message), deaths))
+	some := NewParkedAccess(onlyParking{}, route.IsDelayQueue)
+	require.ErrorIs(t, some.Check(t.Context(), new(model.Message), deaths), ErrDenied)
 }
