@@ -18,6 +18,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
@@ -152,4 +153,22 @@ func TestProbesWithoutLoginNameNoAddress(t *testing.T) {
 	}
 	f.h = admin.Handler(b, admin.Options{BehindLogin: true})
 	require.Contains(t, f.fails("unhealthy", "", "GET /health/ready").at("error.message"), "jobs.example")
+}
+
+// Behind a proxy, strangers have the address of the operators, who may each type another user name.
+func TestWrongPasswordsSpareTheKnownOneUnderAnyName(t *testing.T) {
+	h := admin.Handler(brokertest.Open(t, bourse.Options{}), admin.Options{Password: "s3:cret"})
+	logIn := func(user, password string) *httptest.ResponseRecorder {
+		r := httptest.NewRequest("GET", "/queues", nil)
+		r.SetBasicAuth(user, password)
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, r)
+		return w
+	}
+	require.Equal(t, http.StatusOK, logIn("backup", "s3:cret").Code)
+	for i := range 10 {
+		logIn(fmt.Sprint("stranger", i), fmt.Sprint("guess", i))
+	}
+	require.Contains(t, logIn("ann", "another guess").Body.String(), "too many wrong passwords")
+	require.Equal(t, http.StatusOK, logIn("ann", "s3:cret").Code)
 }

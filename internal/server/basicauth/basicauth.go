@@ -31,12 +31,12 @@ func Challenge(w http.ResponseWriter, text string) {
 var errNoLogin = errors.New("a login is required")
 
 // Require passes to next the requests with a login that admits accepts, and challenges the others. admits may ignore the user, so the
-// limit on wrong passwords counts all users as one.
+// limit on wrong passwords counts all users as one, and the password that last succeeded works under any name.
 func Require(admits func(user, password string) bool, next http.Handler) http.Handler {
 	guesses := accept.NewGuesses()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		user, password, _ := r.BasicAuth()
-		err := guesses.Try(r.RemoteAddr, "", user+":"+password, func() error {
+		err := guesses.Try(r.RemoteAddr, "", password, func() error {
 			if !admits(user, password) {
 				return errNoLogin
 			}
