@@ -19,15 +19,6 @@ func (b *background) wait() { b.wg.Wait() }
 // stopped returns a channel that is closed by stop.
 func (b *background) stopped() <-chan struct{} { return b.quit }
 
-func (b *background) isStopped() bool {
-	select {
-	case <-b.quit:
-		return true
-	default:
-		return false
-	}
-}
-
 // signal wakes the one goroutine that receives from it. It is never closed.
 type signal chan struct{}
 

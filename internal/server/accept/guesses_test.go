@@ -45,7 +45,7 @@ func TestGuesses(t *testing.T) {
 
 		time.Sleep(guessWindow - 1)
 		require.ErrorIs(t, try("192.0.2.1:1", "ann", valid), ErrTooManyGuesses)
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		require.NoError(t, try("192.0.2.1:1", "ann", valid))
 		useUp("192.0.2.1:1", "ann")
 		require.ErrorIs(t, try("192.0.2.1:1", "ann", "another"), ErrTooManyGuesses)

@@ -145,7 +145,7 @@ func ackAtNextServer(s *Site, readsThere func(string) bool) error {
 	})
 	sub, err := b.Subscribe(s.Ctx, Queue, bourse.SubscribeOptions{Prefetch: 1})
 	require.NoError(s, err)
-	defer sub.Close()
+	defer func() { _ = sub.Close() }()
 	d, err := sub.Next(s.Ctx)
 	require.NoError(s, err)
 	require.NoError(s, first.Shutdown(s.Ctx))
@@ -167,7 +167,7 @@ func oneMessage(s *Site, b *bourse.Broker) {
 			"Peek": errorOf(b.Peek(s.Ctx, l)), "Find": errorOf(b.Find(s.Ctx, Queue, m.ID)), "Job": errorOf(b.Job(s.Ctx, Queue, m.ID)),
 			"Cancel": b.Cancel(s.Ctx, l), "AbortMessage": b.AbortMessage(s.Ctx, l), "Abort": b.Abort(s.Ctx, Queue, m.ID),
 			"Promote": b.Promote(s.Ctx, l), "SetPriority": b.SetPriority(s.Ctx, l, 0),
-			"Reschedule": b.Reschedule(s.Ctx, Queue, m.ID, time.Now().Add(time.Hour)),
+			"Reschedule": b.Reschedule(s.Ctx, Queue, m.ID, m.EnqueuedAt.Add(time.Hour)),
 			"Edit":       b.Edit(s.Ctx, l, func(*bourse.Message) error { return nil }),
 			"Only":       errorOf(b.Replay(s.Ctx, Queue, bourse.ReplayOptions{Only: l})),
 		} {
