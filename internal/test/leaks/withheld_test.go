@@ -4,6 +4,7 @@ package leaks_test
 // message uses its copy in every way. It sends what a client of an earlier release would, which does not know the mark.
 
 import (
+	"context"
 	"encoding/json"
 	"net/http"
 	"strings"
@@ -146,4 +147,26 @@ func TestAWorkerGetsItsInputWithoutAConsumerInItsSession(t *testing.T) {
 		require.NoError(w, err)
 		require.Equal(w, mark("step-result"), result)
 	})
+}
+
+// The jobs of a batch may add steps in queues that its submitter cannot use. Only a worker of the next jobs would get their results.
+func TestABatchGoesOnAfterItsJobsHaveAddedSteps(t *testing.T) {
+	submitter := caller{name: "submitter", may: func(a remote.Action, name string) bool { return a == remote.Publish && name == "open" }}
+	for _, c := range []struct {
+		caller caller
+		want   error
+	}{{submitter, nil}, {outsider, remote.ErrDenied}} {
+		inWorld(t, c.caller, func(w *world) {
+			job := flow.NewJob(bourse.Kind[int]{Name: "split", Queue: "open"}, 1)
+			batch, err := flow.NewBatch(w.dial(&w.seen), flow.Flow{ID: "batch"})
+			require.NoError(w, err)
+			require.NoError(w, batch.Add(w.ctx, job))
+			require.NoError(w, batch.Flush(w.ctx))
+			require.NoError(w, w.host.WorkOne(w.ctx, "open", func(ctx context.Context, d *bourse.Delivery) error {
+				return flow.Add(ctx, w.host, d, flow.NewStep("pay", bourse.Kind[int]{Name: "pay", Queue: "payroll"}, 1))
+			}, bourse.WorkOptions{}))
+			require.NoError(w, batch.Add(w.ctx, job))
+			require.ErrorIs(w, batch.Close(w.ctx), c.want)
+		})
+	}
 }

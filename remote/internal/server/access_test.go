@@ -244,7 +244,7 @@ func permissionCases() []permissionCase {
 		ackAndPublish,
 
 		needs(protocol.AddSteps, stepsIn("new", "q"), publish),
-		needs(protocol.AddSteps, stepsIn("f"), queue(Publish, "r"), queue(Publish, "s")),
+		needs(protocol.AddSteps, stepsIn("f", "q"), publish, queue(Publish, "r"), queue(Publish, "s")), // for a worker of q
 		needs(protocol.AddSteps, child, publish, queue(Consume, "r")),
 		needs(protocol.AddSteps, closing, queue(Publish, "s")),
 		needs(protocol.AddSteps, stepsIn("queueless", "q"), publish, administer),

@@ -149,15 +149,17 @@ func (c *session) mayAddSteps(ctx context.Context, a *backend.FlowAddition) erro
 	case len(have.Names) == 0 && len(a.Messages) > 0:
 		return nil
 	}
-	// The worker of a new step gets the results of all queues of the flow. With AMQPRules, Publish alone says nothing about those.
+	// The worker of a new step gets the results of all queues of the flow, so it needs them all. For a mere submitter one is enough, since
+	// the jobs of its batch may have added steps elsewhere.
 	consumes := func(m model.Message) bool { return c.may(Access{Action: Consume, Queue: m.RoutingKey}) == nil }
-	if c.AMQPRules && slices.ContainsFunc(a.Messages, consumes) {
+	works := slices.ContainsFunc(a.Messages, consumes)
+	if works && c.AMQPRules { // Publish alone then says nothing about a queue
 		if err := c.flowAccess(ctx).check(have.Names, true); err != nil {
 			return err
 		}
 	}
 	publishes := func(queue string) error { return c.may(Access{Action: Publish, Queue: queue}) }
-	return c.newFlowAccess(ctx, publishes).check(have.Names, true)
+	return c.newFlowAccess(ctx, publishes).check(have.Names, works)
 }
 
 // mayRunStep checks that the client may consume from the queue of the only step in r.
