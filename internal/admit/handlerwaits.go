@@ -1,23 +1,40 @@
 package admit
 
 import (
+	"maps"
+	"slices"
 	"sync"
 
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
 )
 
 // HandlerWaits keeps handlers from deadlocking at full queues with Block. It records which pools wait at which queues. A queue depends on
 // the pools that serve it, and on all that the queues depend on at which those pools wait. A handler must not wait at a queue that depends
-// on its own pool, so the waits never form a cycle. The zero value is ready for use.
+// on its own pool, so the waits of one node never form a cycle. The waits of other nodes become known late, so a cycle through them can
+// form, and InCycle finds it. The zero value is ready for use.
 type HandlerWaits struct {
-	mu    sync.Mutex // guards waits; leaf lock
-	waits map[handlerWait]int
+	Changed chan struct{} // notified when a wait or a report is added; capacity 1, or nil; fixed
+
+	mu      sync.Mutex // guards below; leaf lock
+	waits   map[HandlerWait]int
+	reports map[uint32]waitReport // by the session of the node that has sent it
 }
 
-type handlerWait struct {
-	pool  backend.Pool
-	queue string // its declared name
+// HandlerWait says that handlers of a pool wait at a queue. It is sent to other nodes, so the names of its fields must not change.
+type HandlerWait struct {
+	Pool  backend.Pool
+	Queue string // its declared name
 }
+
+// waitReport has waits of other nodes.
+type waitReport struct {
+	waits []HandlerWait
+	age   int // the calls of Age since it came
+}
+
+// maxReportAge is the age at which a report is forgotten. A node that still waits has sent a new one by then.
+const maxReportAge = 10
 
 // DependsOn reports whether queue may get no room until a handler of pool returns.
 func (h *HandlerWaits) DependsOn(queue string, pool backend.Pool) bool {
@@ -31,8 +48,16 @@ func (h *HandlerWaits) dependsLocked(queue string, pool backend.Pool, visited ma
 		return true
 	}
 	visited[queue] = true
+	leadsToPool := func(w HandlerWait) bool {
+		return !visited[w.Queue] && w.Pool.Serves(queue) && h.dependsLocked(w.Queue, pool, visited)
+	}
 	for w := range h.waits {
-		if !visited[w.queue] && w.pool.Serves(queue) && h.dependsLocked(w.queue, pool, visited) {
+		if leadsToPool(w) {
+			return true
+		}
+	}
+	for _, report := range h.reports {
+		if slices.ContainsFunc(report.waits, leadsToPool) {
 			return true
 		}
 	}
@@ -47,9 +72,10 @@ func (h *HandlerWaits) Begin(queue string, pool backend.Pool) bool {
 		return false
 	}
 	if h.waits == nil {
-		h.waits = map[handlerWait]int{}
+		h.waits = map[HandlerWait]int{}
 	}
-	h.waits[handlerWait{pool, queue}]++
+	h.waits[HandlerWait{pool, queue}]++
+	chans.Notify(h.Changed)
 	return true
 }
 
@@ -57,9 +83,52 @@ func (h *HandlerWaits) Begin(queue string, pool backend.Pool) bool {
 func (h *HandlerWaits) End(queue string, pool backend.Pool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	w := handlerWait{pool, queue}
+	w := HandlerWait{pool, queue}
 	h.waits[w]--
 	if h.waits[w] == 0 {
 		delete(h.waits, w)
 	}
+}
+
+// Own returns the waits of this node.
+func (h *HandlerWaits) Own() []HandlerWait {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Collect(maps.Keys(h.waits))
+}
+
+// InCycle reports whether a wait of this node is part of a cycle.
+func (h *HandlerWaits) InCycle() bool {
+	return slices.ContainsFunc(h.Own(), func(w HandlerWait) bool { return h.DependsOn(w.Queue, w.Pool) })
+}
+
+// Report replaces the waits that a session has reported. It returns all other waits that this node knows.
+func (h *HandlerWaits) Report(session uint32, waits []HandlerWait) []HandlerWait {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.reports == nil {
+		h.reports = map[uint32]waitReport{}
+	}
+	delete(h.reports, session)
+	others := slices.Collect(maps.Keys(h.waits))
+	for _, report := range h.reports {
+		others = append(others, report.waits...)
+	}
+	h.reports[session] = waitReport{waits: waits}
+	chans.Notify(h.Changed)
+	return others
+}
+
+// Age forgets the reports that are old. It returns false if no wait and no report is left.
+func (h *HandlerWaits) Age() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for session, report := range h.reports {
+		report.age++
+		h.reports[session] = report
+		if report.age >= maxReportAge {
+			delete(h.reports, session)
+		}
+	}
+	return len(h.waits)+len(h.reports) > 0
 }

@@ -48,6 +48,7 @@ type Broker struct {
 	memoryAlarm *memoryAlarm
 	histories   *historyKeeper
 	scrubber    *scrubber
+	cycles      *cycleBreaker
 	unregister  func() // stops following the clock
 
 	hasAMQP       atomic.Bool   // engine.FeatureAMQP is known to have started, so that a publish need not ask
@@ -118,6 +119,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
 	b.History.Check = make(chan struct{}, 1)
 	b.History.EraseAll = make(chan chan struct{})
 	b.Erasures.Changed = make(chan struct{}, 1)
+	b.HandlerWaits.Changed = make(chan struct{}, 1)
 	if err := b.Replicas.Start(ctx); err != nil {
 		return nil, err
 	}
@@ -126,6 +128,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
 	b.memoryAlarm = startMemoryAlarm(b)
 	b.histories = startHistoryKeeper(b)
 	b.scrubber = startScrubber(b)
+	b.cycles = startCycleBreaker(b)
 	b.scheduler.wait.start(b.scheduler)
 	go b.forwarder.Run(b.forwarder.order.take) // Close stops it and waits
 	go b.scheduler.Run(b.scheduler.runDue)     // likewise
@@ -183,6 +186,7 @@ func (b *Broker) stop() error {
 	b.memoryAlarm.stop()
 	b.histories.stop()
 	b.scrubber.stop()
+	b.cycles.stop()
 	b.Replicas.Stop()
 	b.forwarder.Stop()
 	b.scheduler.Stop()

@@ -16,9 +16,9 @@
 //
 // # Goroutines and locks
 //
-// Calls run on the caller's goroutine. The forwarder, the scheduler, the scrubber, memoryAlarm and historyKeeper each have one goroutine,
-// and the flowRelay has a worker for each outbox that it serves. Close stops them all. The Done method of a proposal runs on a goroutine of
-// the log and must not block, so a publication that has to be routed again continues on a goroutine of its own.
+// Calls run on the caller's goroutine. The forwarder, the scheduler, the scrubber, memoryAlarm, historyKeeper and cycleBreaker each have
+// one goroutine, and the flowRelay has a worker for each outbox that it serves. Close stops them all. The Done method of a proposal runs on
+// a goroutine of the log and must not block, so a publication that has to be routed again continues on a goroutine of its own.
 //
 // autoBatch.mu and publication.mu are taken before the locks of a log, and earlyPublish.mu before earlyBacklog.mu. All other locks of this
 // package are leaves.
@@ -39,6 +39,7 @@
 //   - autobatch.go: batching of many concurrent calls of Publish
 //   - fanout.go: a publish to several replicas, or one that waits at full queues
 //   - handlerroom.go: the messages of handlers that need no room in a queue with Block
+//   - cyclebreaker.go: handlers on different nodes that wait for each other
 //   - earlyconfirm.go, earlybacklog.go: confirming a transient message before it is replicated; the calls that wait for such messages
 //   - route.go: routing, its cache, and the messages that it refuses or drops
 //

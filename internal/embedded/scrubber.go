@@ -62,7 +62,7 @@ func (s *scrubber) run() {
 		}
 		now := b.Now()
 		due := min(b.Erasures.Last(), now) + model.Instant(scrubDelay)
-		if !s.sleep(time.Duration(max(due, notBefore) - now)) {
+		if !sleep(s.ctx, b.Clock, time.Duration(max(due, notBefore)-now)) {
 			return
 		}
 		began := b.Now()
@@ -80,17 +80,6 @@ func (s *scrubber) run() {
 		}
 		failing = err != nil
 	}
-}
-
-// sleep returns false if the scrubber is stopped first.
-func (s *scrubber) sleep(d time.Duration) bool {
-	if d > 0 {
-		due := make(chan struct{})
-		stop := s.broker.Clock.AfterFunc(d, func() { close(due) })
-		defer stop()
-		chans.Await(s.ctx, due)
-	}
-	return s.ctx.Err() == nil
 }
 
 // scrub returns when the files have nothing that was erased before the call.

@@ -42,6 +42,7 @@
 // Writing:
 //
 //   - backpressure.go: publishes that wait for room in a full queue
+//   - handlerwaits.go: telling other nodes at which queues handlers wait
 //   - fsync.go: waiting until earlier commands are durable
 //   - longcommands.go: updates, purges and other long commands, in bounded steps
 //   - drafts.go: large changes of the topology, in bounded steps

@@ -74,6 +74,7 @@ func TestHostCallsKeepTheirNames(t *testing.T) {
 	describeCall(s, callFullGroup)
 	describeCall(s, callGroupStats)
 	describeCall(s, callConfiguredGroups)
+	describeCall(s, callHandlerWaits)
 	describeCall(s, callHead)
 	describeCall(s, callInbox)
 	describeCall(s, callJournal)

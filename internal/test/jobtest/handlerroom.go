@@ -124,7 +124,7 @@ func othersWaitAtExceededQueue(c *callers) {
 	c.awaitAcked(c.q, 2+successorsPerJob)
 }
 
-// The handler of q waits at r, until the handler of r would have to wait at q.
+// The handler of q waits at r, until the handler of r waits at q. In a cluster the two are on different nodes.
 func handlerWaitsAtOtherQueueButInNoCycle(c *callers) {
 	c.declare(tightQueue(c.q), tightQueue(c.r))
 	c.enqueue(c.q, parentJob)
@@ -133,7 +133,8 @@ func handlerWaitsAtOtherQueueButInNoCycle(c *callers) {
 	c.workOn(b, c.spawning(b, publishWays[0], c.r), c.q)
 	c.awaitBlocked(b, c.r)
 	c.awaitStats(c.r, func(s bourse.QueueStats) bool { return s.Ready == 1 })
-	c.workOn(b, c.spawning(b, publishWays[0], c.q), c.r)
+	other := c.next()
+	c.workOn(other, c.spawning(other, publishWays[0], c.q), c.r)
 	c.awaitAcked(c.q, 1+successorsPerJob)
 	c.awaitAcked(c.r, 1+successorsPerJob)
 }
