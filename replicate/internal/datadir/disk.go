@@ -19,9 +19,14 @@ type fileSystem interface {
 }
 
 // disk creates, renames and removes all files of this package. The power-cut test replaces it.
-var disk fileSystem = osDisk{storage.OS.(storage.Rooter)}
+var disk fileSystem = newOSDisk()
 
 type osDisk struct{ storage.Rooter }
+
+func newOSDisk() osDisk {
+	files, _ := storage.OS.(storage.Rooter) // it is one on every system
+	return osDisk{files}
+}
 
 func (osDisk) RemoveAll(path string) error { return os.RemoveAll(path) }
 
