@@ -80,7 +80,7 @@ func idInTransaction(seed model.MessageID, i int) model.MessageID {
 // passed to Relayer.RelayAtomic as first.
 //
 // The shard of a message depends on its ID, and only that shard recognises a resend. So the client chooses the IDs. It sends them as text,
-// because a server of an earlier release would count on from first.
+// because a server of a4fbc666 would count on from first.
 func WithGeneratedIDs(ms []model.Message, seed model.MessageID) []model.Message {
 	ms = slices.Clone(ms)
 	for i := range ms {
@@ -94,7 +94,7 @@ func WithGeneratedIDs(ms []model.Message, seed model.MessageID) []model.Message 
 // SplitGeneratedIDs undoes WithGeneratedIDs, since Dedup and routing treat a generated ID differently from a given one. It returns a copy
 // of the messages, and the generated ID and the stamp of each.
 //
-// A client of an earlier release sends messages without an ID. They count on from first, as on a server that may have stored them already.
+// A client of a4fbc666 sends messages without an ID. They count on from first, as on a server that may have stored them already.
 func SplitGeneratedIDs(ms []model.Message, first model.MessageID) ([]model.Message, []model.MessageID) {
 	ms = slices.Clone(ms)
 	ids := make([]model.MessageID, len(ms))

@@ -304,7 +304,7 @@ func (c HistoryChange) AppendTo(dst []byte, at model.Instant) []byte {
 	return wire.AppendString(wire.AppendUvarint(wire.AppendUvarint(dst, c.Number), c.Serial), c.Name)
 }
 
-// AppendErasureNote appends the command that advances LastErasure. It names no queue, so earlier releases ignore it.
+// AppendErasureNote appends the command that advances LastErasure. It names no queue, so it changes nothing under older rules.
 func AppendErasureNote(dst []byte, at model.Instant) []byte {
 	return HistoryChange{Op: EraseJob}.AppendTo(dst, at)
 }
