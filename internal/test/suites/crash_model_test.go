@@ -18,6 +18,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/topology"
+	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -79,11 +80,25 @@ type crashHistory struct {
 	mu      sync.Mutex // guards the fields below
 	last    map[uint64]int
 	states  int
-	durable int  // index of the last state that a crash must not undo
-	syncing bool // the next settlement asks for an fsync
+	durable int        // index of the last state that a crash must not undo
+	syncing settlement // the last one that has asked for an fsync
 
 	log     *localengine.Log // nil before the first one is open
 	awaited []awaitedState   // after durable commands that the log may not have fsynced yet, oldest first
+}
+
+// settlement identifies the ack of a delivery. An earlier settlement without an fsync may be applied after AckSync was called, so the next
+// one in the log need not be that of AckSync.
+type settlement struct {
+	queue string
+	tag   uint64
+}
+
+func settlementOf(cmd []byte, m *machine.Machine) settlement {
+	r := wire.NewReader(cmd[model.CommandHeader:])
+	c := model.DecodeSettle(&r)
+	i := slices.IndexFunc(m.Order, func(q *machine.Queue) bool { return q.Def.ID == c.Queue })
+	return settlement{queue: m.Order[i].Def.Name, tag: c.Tag}
 }
 
 type awaitedState struct {
@@ -93,7 +108,7 @@ type awaitedState struct {
 
 func newCrashHistory() *crashHistory {
 	h := &crashHistory{seed: maphash.MakeSeed(), last: map[uint64]int{}}
-	h.record(model.CmdTick, 0, machine.NewMachine(machine.RoleAll, topology.New(topology.Limits{})))
+	h.record([]byte{byte(model.CmdTick)}, 0, machine.NewMachine(machine.RoleAll, topology.New(topology.Limits{})))
 	return h
 }
 
@@ -101,19 +116,19 @@ func (h *crashHistory) hash(m *machine.Machine) uint64 { return maphash.Bytes(h.
 
 // record adds the state after a command. Some kinds of commands must be durable as soon as the log lets users see them, since a consumer
 // must not see what a crash can undo.
-func (h *crashHistory) record(kind model.CommandKind, ref engine.Ref, m *machine.Machine) {
+func (h *crashHistory) record(cmd []byte, ref engine.Ref, m *machine.Machine) {
 	state := h.hash(m)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.last[state] = h.states
-	switch kind {
+	switch model.CommandKind(cmd[0]) {
 	case model.CmdEnqueue, model.CmdMove, model.CmdDeclare, model.CmdRemove, model.CmdPurge, model.CmdUpdate,
 		model.CmdTransaction:
 		h.awaited = append(h.awaited, awaitedState{ref, h.states})
 	case model.CmdSettle:
-		if h.syncing {
+		if h.syncing == settlementOf(cmd, m) {
 			h.awaited = append(h.awaited, awaitedState{ref, h.states})
-			h.syncing = false
+			h.syncing = settlement{}
 		}
 	default:
 	}
@@ -143,7 +158,7 @@ func (h *crashHistory) recorder(e bourse.Engine) *brokertest.Recorder {
 	return &brokertest.Recorder{
 		Watched: brokertest.Watched{Engine: e},
 		Opened:  func(log engine.Log) { h.follow(log.(*localengine.Log)) },
-		Applied: func(c *engine.Entry, m *machine.Machine) { h.record(model.CommandKind(c.Cmd[0]), c.Ref, m) },
+		Applied: func(c *engine.Entry, m *machine.Machine) { h.record(c.Cmd, c.Ref, m) },
 	}
 }
 

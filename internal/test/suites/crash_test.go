@@ -447,7 +447,7 @@ func (r *crashRun) settle(d *bourse.Delivery) (durable bool, err error) {
 			r.confirm(m)
 		} else {
 			r.h.mu.Lock()
-			r.h.syncing = true
+			r.h.syncing = settlement{queue: d.Queue, tag: d.Tag}
 			r.h.mu.Unlock()
 			if err := d.AckSync(context.Background()); err != nil {
 				return false, err
