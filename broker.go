@@ -25,6 +25,7 @@ import (
 	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/jobs/pool"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/meter"
 	"github.com/boursemq/bourse/internal/topology"
@@ -123,7 +124,7 @@ func openBroker(ctx context.Context, opts Options) (*Broker, error) {
 	}
 	b.noBackoff = n.NoBackoffWarnings()
 	jobhealth.JoinCluster(e, b.health)
-	if member, ok := e.(engine.Resizer); ok {
+	if member, ok := e.(logapi.Resizer); ok {
 		member.OnRemoval(b.Shutdown)
 	}
 	return b, nil
@@ -364,7 +365,7 @@ func (b *Broker) ownHealth() backend.Health {
 
 // Engine provides ordered, durable logs for Options.Engine. Use NewLocalEngine for one process, or package replicate for a cluster. Package
 // engine describes how to write one.
-type Engine = engine.Engine
+type Engine = logapi.Engine
 
 // LocalOptions configure NewLocalEngine.
 type LocalOptions struct {

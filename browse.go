@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/jobs/identity"
 	"github.com/boursemq/bourse/internal/jobs/jobsearch"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -46,7 +47,7 @@ type Browsed struct {
 	Reason string    // StateDying: see Death.Reason
 	Note   string    // StateDying: see Death.Note
 
-	ref engine.Ref
+	ref logapi.Ref
 }
 
 // State is the stage of a message in its lifecycle.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -226,48 +227,48 @@ const MaxResultBytes = 4 << 10
 
 // Placement is an alias that only custom engines need.
 //
-// Deprecated: Use [engine.Placement].
-type Placement = engine.Placement
+// Deprecated: Use [logapi.Placement].
+type Placement = logapi.Placement
 
 // Log is an alias that only custom engines need.
 //
-// Deprecated: Use [engine.Log].
-type Log = engine.Log
+// Deprecated: Use [logapi.Log].
+type Log = logapi.Log
 
 // Proposal is an alias that only custom engines need.
 //
-// Deprecated: Use [engine.Proposal].
-type Proposal = engine.Proposal
+// Deprecated: Use [logapi.Proposal].
+type Proposal = logapi.Proposal
 
 // Ref is an alias that only custom engines need.
 //
-// Deprecated: Use [engine.Ref].
-type Ref = engine.Ref
+// Deprecated: Use [logapi.Ref].
+type Ref = logapi.Ref
 
 // Answer is an alias that only custom engines need.
 //
-// Deprecated: Use [engine.Answer].
-type Answer = engine.Answer
+// Deprecated: Use [logapi.Answer].
+type Answer = logapi.Answer
 
 // Entry is an alias that only custom engines need.
 //
-// Deprecated: Use [engine.Entry].
-type Entry = engine.Entry
+// Deprecated: Use [logapi.Entry].
+type Entry = logapi.Entry
 
 // Bodies is an alias that only custom engines need.
 //
-// Deprecated: Use [engine.Bodies].
-type Bodies = engine.Bodies
+// Deprecated: Use [logapi.Bodies].
+type Bodies = logapi.Bodies
 
 // Machine is an alias that only custom engines need.
 //
-// Deprecated: Use [engine.Machine].
-type Machine = engine.Machine
+// Deprecated: Use [logapi.Machine].
+type Machine = logapi.Machine
 
 // These values of Placement are aliases that only custom engines need.
 //
-// Deprecated: Use [engine.OneShard] and [engine.ShardPerQueue].
+// Deprecated: Use [logapi.OneShard] and [logapi.ShardPerQueue].
 const (
-	OneShard      = engine.OneShard
-	ShardPerQueue = engine.ShardPerQueue
+	OneShard      = logapi.OneShard
+	ShardPerQueue = logapi.ShardPerQueue
 )

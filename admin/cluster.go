@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/advice"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 type clusterJSON struct {
@@ -84,7 +85,7 @@ func clusterToJSON(c bourse.ClusterStats, h bourse.Health) *clusterJSON {
 	j.MostReplicas = c.MostReplicas
 	j.RemovalWarnings = map[uint64]string{}
 	if !h.SafeToStop && len(c.NeededBy) > 0 { // the probe itself is public, and names no queue
-		j.Health.WhyNotSafe += "; that would stop " + engine.ListQueues(c.NeededBy)
+		j.Health.WhyNotSafe += "; that would stop " + logapi.ListQueues(c.NeededBy)
 	}
 	state := advice.Cluster{
 		Members: c.Members, Voters: c.Voters, Replicas: c.Replicas, MostReplicas: c.MostReplicas, MovesPaused: c.MovesPaused,

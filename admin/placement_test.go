@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/admintest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/resizetest"
@@ -34,14 +35,14 @@ type placer struct {
 	groups          sync.Map // an in-memory engine for each Raft group
 }
 
-func (*placer) Placement() engine.Placement                   { return engine.ShardPerQueue }
+func (*placer) Placement() logapi.Placement                   { return logapi.ShardPerQueue }
 func (*placer) Agree() []engine.Feature                       { return engine.Features() }
 func (*placer) Found(context.Context)                         {}
 func (*placer) Lacking(engine.Feature) []uint64               { return nil }
 func (*placer) AwaitHosts(context.Context, uint64, int) error { return nil }
 func (p *placer) Replicas() (usual, most int)                 { return int(p.replicas.Load()), 4 }
 
-func (p *placer) Open(ctx context.Context, group uint64, m engine.Machine) (engine.Log, error) {
+func (p *placer) Open(ctx context.Context, group uint64, m logapi.Machine) (logapi.Log, error) {
 	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: new(storage.MemFS), SegmentBytes: 1 << 20})
 	if err != nil {
 		return nil, err
@@ -75,7 +76,7 @@ func (p *placer) PauseMoves(_ context.Context, paused bool) error {
 	return nil
 }
 
-func (p *placer) Report() engine.Report {
+func (p *placer) Report() logapi.Report {
 	r := p.Resizer.Report()
 	r.Replicas = int(p.replicas.Load())
 	r.MovesPaused = p.paused.Load()

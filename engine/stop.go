@@ -1,17 +1,9 @@
 package engine
 
 import (
-	"context"
 	"errors"
 	"time"
 )
-
-// StopReserver is an optional extension of Monitor whose members take turns to stop.
-type StopReserver interface {
-	Monitor
-	// ReserveStop does what Broker.ReserveStop describes. opts.For is set and within its limits. It may be called concurrently.
-	ReserveStop(ctx context.Context, opts StopOptions) (StopReservation, error)
-}
 
 // The limits and the default of StopOptions.For.
 const (

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/members"
 )
 
@@ -15,7 +16,7 @@ var (
 	ErrStillMember = members.ErrStillMember
 )
 
-var _ engine.RemovalCanceller = (*Node)(nil)
+var _ logapi.RemovalCanceller = (*Node)(nil)
 
 // Leave removes this node from the cluster, and returns when the node is removed and closed. To restart a node, use
 // Broker.Shutdown instead.
@@ -43,7 +44,7 @@ func (n *Node) LeaveOnStop(ctx context.Context) error {
 	return n.unlessFailed(func() error { return n.departure.LeaveOnStop(ctx) })
 }
 
-// CancelRemoval implements engine.RemovalCanceller, see bourse.Broker.CancelRemoval.
+// CancelRemoval implements logapi.RemovalCanceller, see bourse.Broker.CancelRemoval.
 func (n *Node) CancelRemoval(ctx context.Context, node uint64) error {
 	if n.cluster.Table() != nil && !n.cluster.NamedNodes() {
 		refusal := &engine.FeatureError{Field: "Broker.CancelRemoval", Feature: engine.FeatureNamedNodes}
@@ -80,5 +81,5 @@ func (n *Node) Removed() <-chan struct{} { return n.departure.Removed() }
 // Config.NoRejoin is set; but a program should then stay stopped, since somebody has asked for the removal.
 func (n *Node) Replaced() bool { return n.cluster.Replaced() }
 
-// OnRemoval implements engine.Resizer. Only brokers call it.
+// OnRemoval implements logapi.Resizer. Only brokers call it.
 func (n *Node) OnRemoval(shutdown func(context.Context) error) { n.departure.OnRemoval(shutdown) }

@@ -8,8 +8,8 @@ import (
 	"github.com/lni/vfs"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/diskhealth"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/replicate/internal/bootstrap"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
@@ -100,13 +100,13 @@ type Node struct {
 
 var (
 	_ bourse.Engine   = (*Node)(nil)
-	_ engine.Limited  = (*Node)(nil)
-	_ engine.Monitor  = (*Node)(nil)
-	_ engine.Placer   = (*Node)(nil)
-	_ engine.Resizer  = (*Node)(nil)
-	_ engine.Upgrader = (*Node)(nil)
+	_ logapi.Limited  = (*Node)(nil)
+	_ logapi.Monitor  = (*Node)(nil)
+	_ logapi.Placer   = (*Node)(nil)
+	_ logapi.Resizer  = (*Node)(nil)
+	_ logapi.Upgrader = (*Node)(nil)
 
-	_ engine.StopReserver = (*Node)(nil)
+	_ logapi.StopReserver = (*Node)(nil)
 )
 
 // Start starts or restarts this node. It waits at most one second for unresponsive members, and does not wait for a quorum.

@@ -4,11 +4,12 @@ import (
 	"context"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
-var _ engine.Reviver = (*Node)(nil)
+var _ logapi.Reviver = (*Node)(nil)
 
-// PlanRevival implements engine.Reviver. Programs use Broker.PlanRevival.
+// PlanRevival implements logapi.Reviver. Programs use Broker.PlanRevival.
 func (n *Node) PlanRevival(ctx context.Context, groupID uint64) (plan engine.GroupRevival, _ error) {
 	err := n.unlessFailed(func() (err error) {
 		plan, err = n.reviver.Plan(ctx, groupID)
@@ -17,7 +18,7 @@ func (n *Node) PlanRevival(ctx context.Context, groupID uint64) (plan engine.Gro
 	return plan, err
 }
 
-// Revive implements engine.Reviver. Programs use Broker.Revive.
+// Revive implements logapi.Reviver. Programs use Broker.Revive.
 func (n *Node) Revive(ctx context.Context, plans map[uint64]string) error {
 	return n.unlessFailed(func() error { return n.reviver.Revive(ctx, plans) })
 }

@@ -16,6 +16,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // Cluster has the fields of bourse.ClusterStats that advice depends on.
@@ -183,7 +184,7 @@ func (c Cluster) absentStep() (_ Step, ok bool) {
 	holding := c.nodes(isAbsent, func(m member) bool { return m.Replicas > 0 })
 	if len(c.Stopped) > 0 && len(holding) > 0 {
 		text := fmt.Sprintf("start %s with the old data, for %s. A removal would wait for that too. If that data is lost, revive or "+
-			"delete the queues", c.named(holding), engine.ListQueues(c.Stopped))
+			"delete the queues", c.named(holding), logapi.ListQueues(c.Stopped))
 		return Step{Action: Start, Nodes: holding, Text: text}, true
 	}
 	absent := c.nodes(isAbsent, stays)

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 )
@@ -241,7 +241,7 @@ type Ticket struct {
 // Delivery is a delivery without its message. It is copied several times for each message, so it must stay small.
 type Delivery struct {
 	Ticket
-	Ref        engine.Ref // with Size and Part, where the backend stores the message
+	Ref        logapi.Ref // with Size and Part, where the backend stores the message
 	Deadline   model.Instant
 	Recall     model.Instant // when it is requeued if it is still buffered; model.Never if it was taken and put back
 	Arrived    model.Instant

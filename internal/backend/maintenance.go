@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -25,12 +26,12 @@ type Maintainer interface {
 	// Disconnect ends the session of a client.
 	Disconnect(ctx context.Context, client string) error
 
-	// RemoveNode and SetVoters are the methods of engine.Resizer.
+	// RemoveNode and SetVoters are the methods of logapi.Resizer.
 	RemoveNode(ctx context.Context, node uint64) error
 	SetVoters(ctx context.Context, voters int) error
-	// CancelRemoval is the method of engine.RemovalCanceller.
+	// CancelRemoval is the method of logapi.RemovalCanceller.
 	CancelRemoval(ctx context.Context, node uint64) error
-	// Rebalance and PauseMoves are the methods of engine.Placer.
+	// Rebalance and PauseMoves are the methods of logapi.Placer.
 	Rebalance(ctx context.Context, replicas int) error
 	PauseMoves(ctx context.Context, paused bool) error
 	// PlanRevival and Revive are the methods of bourse.Broker.
@@ -54,7 +55,7 @@ type Change struct {
 // Revision is the content to store for a message that Browse or Peek has returned.
 type Revision struct {
 	Locator
-	Ref     engine.Ref // as it was read, to detect a concurrent change
+	Ref     logapi.Ref // as it was read, to detect a concurrent change
 	Message model.Message
 	Deaths  []model.Death
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/resizetest"
 )
 
-// reporting is a node with a fixed report. R is engine.Report, which this package may not import.
+// reporting is a node with a fixed report. R is logapi.Report, which this package may not import.
 type reporting[R any] struct {
 	*resizetest.Resizer
 	report R

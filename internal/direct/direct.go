@@ -5,7 +5,7 @@ package direct
 import (
 	"context"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -31,14 +31,14 @@ type Link interface {
 
 // Served is the log of this node's local queues.
 type Served struct {
-	Log     engine.Log // calls Done inside Propose
-	Machine engine.Sharer
+	Log     logapi.Log // calls Done inside Propose
+	Machine logapi.Sharer
 	Defers  func(cmd []byte) bool // the command must be offered again later; does not block
 }
 
 // Log is the log of another node's local queues.
 type Log interface {
-	engine.Asker
+	logapi.Asker
 	// Stalled reports whether the owner is absent, or has taken no command for a while.
 	Stalled() bool
 	// AwaitRoom waits until the commands for the owner are within their budget. Its error matches ErrQueueFull.
@@ -54,9 +54,9 @@ type Owner interface {
 	// Targets returns the queues in the command of a publish, as far as they are not deleted. It does not block.
 	Targets(cmd []byte) []model.QueueID
 	// Refusing returns the queues that have refused a message for good, according to the answer. It does not block.
-	Refusing(engine.Answer) []model.QueueID
+	Refusing(logapi.Answer) []model.QueueID
 	// Gone returns the answer to a command whose queues have ended.
-	Gone() engine.Answer
+	Gone() logapi.Answer
 	// End deletes queues that have missed messages.
 	End(context.Context, []model.QueueID) error
 
@@ -79,7 +79,7 @@ func NewHandle(n Node) Handle { return Handle{node: n} }
 func (h *Handle) directNode() Node { return h.node }
 
 // Of returns the Node of e, or the zero value if e has none.
-func Of(e engine.Engine) Node {
+func Of(e logapi.Engine) Node {
 	if h, ok := e.(interface{ directNode() Node }); ok {
 		return h.directNode()
 	}

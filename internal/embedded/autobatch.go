@@ -7,13 +7,13 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/jobs/identity"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
@@ -72,7 +72,7 @@ type batchSlot struct {
 	abandoned bool
 }
 
-// autoBatch has up to batchSlots messages that go into one write of the log. It is the engine.Proposal of each of them.
+// autoBatch has up to batchSlots messages that go into one write of the log. It is the logapi.Proposal of each of them.
 //
 // A slot counts against the in-flight limit until the batch ends or the slot is detached. That includes a slot whose caller has given up.
 // Otherwise batches would pile up without bound while the disk hangs.
@@ -239,7 +239,7 @@ func (b *Broker) newAutoBatch(st *stripe) *autoBatch {
 	return batch
 }
 
-func refuseAll(engine.Proposal, int) int { return 0 }
+func refuseAll(logapi.Proposal, int) int { return 0 }
 
 // allStored reports whether the batch has ended, and no slot was detached from it.
 func (batch *autoBatch) allStored() bool { return batch.finished.Load() && batch.detached == nil }
@@ -347,7 +347,7 @@ func (batch *autoBatch) Early() bool { return true }
 func (batch *autoBatch) Patience() context.Context { return chans.Ended }
 
 // Done is called once for each appended slot, in the order of the slots.
-func (batch *autoBatch) Done(a engine.Answer, err error) {
+func (batch *autoBatch) Done(a logapi.Answer, err error) {
 	i := bits.TrailingZeros64(batch.appended)
 	batch.appended &^= 1 << i
 	if err == nil && a.Code == machine.AnswerOK {

@@ -13,10 +13,10 @@ import (
 // broker propose the message again. Copying each message for that case would slow down all the others. So a publication borrows the
 // caller's memory until the log has encoded it, and if the command is refused, it reads the message back from that command.
 
-// refusalShower is an engine.Log that calls Refused; see engine.Proposal.
+// refusalShower is an logapi.Log that calls Refused; see logapi.Proposal.
 type refusalShower interface{ ShowsRefused() }
 
-// Refused is an optional method of engine.Proposal.
+// Refused is an optional method of logapi.Proposal.
 func (p *publication) Refused(cmd []byte) {
 	if !p.borrowed {
 		return

@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/embedded/replicaset"
 	"github.com/boursemq/bourse/internal/guard"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
@@ -39,7 +40,7 @@ type Broker struct {
 	replica.Env
 	opts        Options // fixed after Open, like all fields above hasAMQP
 	Mode        replicaset.Mode
-	engine      engine.Engine
+	engine      logapi.Engine
 	Replicas    *replicaset.Set
 	forwarder   *forwarder
 	scheduler   *scheduler
@@ -75,9 +76,9 @@ type Broker struct {
 }
 
 // Open recovers the queues of e and starts the background goroutines. After an error the caller must close e.
-func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
+func Open(ctx context.Context, e logapi.Engine, opts Options) (*Broker, error) {
 	kind := e.Placement()
-	if kind != engine.OneShard && kind != engine.ShardPerQueue {
+	if kind != logapi.OneShard && kind != logapi.ShardPerQueue {
 		return nil, engine.Invalid("Options.Engine", "its placement is %d, which is neither OneShard nor ShardPerQueue", kind)
 	}
 	b := &Broker{opts: opts, engine: e, stopped: make(chan struct{})}

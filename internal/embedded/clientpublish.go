@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -13,7 +14,7 @@ import (
 // server is responsible for that.
 func (b *Broker) CanRelay(ctx context.Context) (maxBodyBytes int, err error) {
 	err = b.CheckOpen()
-	if _, knows := b.engine.(engine.Upgrader); knows && err == nil {
+	if _, knows := b.engine.(logapi.Upgrader); knows && err == nil {
 		err = b.Mode.Need(ctx, engine.FeatureClients, "remote.Server")
 	}
 	return b.opts.MaxBodyBytes, err

@@ -13,13 +13,14 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/jobs/identity"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
 // move is one attempt to bring a dead letter to its target queues. forwarder.forward creates it and calls send. It is also the
-// engine.Proposal for the targets that share a log with the source queue.
+// logapi.Proposal for the targets that share a log with the source queue.
 type move struct {
 	forwarder  *forwarder
 	source     *replica.Replica
@@ -52,7 +53,7 @@ func (m *move) Early() bool { return true }
 func (m *move) Moves() bool { return true }
 
 // Done retries if the targets were deleted or are full, or if the outcome is unknown. That is safe because a move is idempotent.
-func (m *move) Done(a engine.Answer, err error) {
+func (m *move) Done(a logapi.Answer, err error) {
 	f := m.forwarder
 	switch {
 	case err != nil:
@@ -71,7 +72,7 @@ func (m *move) Done(a engine.Answer, err error) {
 }
 
 // partlyRefused handles the answer to a proposal that some targets have refused.
-func (m *move) partlyRefused(a engine.Answer) {
+func (m *move) partlyRefused(a logapi.Answer) {
 	if taken, refused := m.awaitRoom(a); taken+refused < len(m.proposed) { // a target is gone, or earlier rules have refused it for all
 		m.routeAgain()
 	}
@@ -79,7 +80,7 @@ func (m *move) partlyRefused(a engine.Answer) {
 
 // awaitRoom arranges for a retry at each target that has refused the message. It returns how many targets have taken the message,
 // and how many have refused it.
-func (m *move) awaitRoom(a engine.Answer) (taken, refusals int) {
+func (m *move) awaitRoom(a logapi.Answer) (taken, refusals int) {
 	f := m.forwarder
 	taken, refused, err := machine.DecodeRefused(a.Data)
 	if err != nil {
@@ -250,7 +251,7 @@ func (m *move) copyTo(targets []model.QueueID) (complete bool, failure error) {
 	complete = true
 	for _, id := range targets {
 		var err error
-		a := engine.Answer{Code: machine.AnswerGone}
+		a := logapi.Answer{Code: machine.AnswerGone}
 		if target := f.broker.Replicas.Of(id); target != nil {
 			a, err = m.source.Transfers.Send(f.Ctx, model.DeadLetterTransfer(m.task.Queue, m.task.Seq), target, id, m.appendMessage)
 			if target.Log.IsLocal() && errors.Is(err, commandlog.ErrStalled) {
@@ -297,7 +298,7 @@ func (m *move) drop() {
 	}
 }
 
-// discard is the engine.Proposal that drops a dead letter. Its queue counts it as discarded.
+// discard is the logapi.Proposal that drops a dead letter. Its queue counts it as discarded.
 type discard struct{ move *move }
 
 func (d discard) AppendTo(dst []byte) []byte {
@@ -310,7 +311,7 @@ func (discard) Durable() bool { return false }
 // Frees implements storage.Freer.
 func (discard) Frees() bool { return true }
 
-func (d discard) Done(a engine.Answer, err error) {
+func (d discard) Done(a logapi.Answer, err error) {
 	m, f := d.move, d.move.forwarder
 	if err != nil {
 		f.call(func() { f.refused(&m.task, err) })

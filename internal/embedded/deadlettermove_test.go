@@ -11,15 +11,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-type silentLog struct{ engine.Log }
+type silentLog struct{ logapi.Log }
 
-func (silentLog) Propose(engine.Proposal) error { return nil }
+func (silentLog) Propose(logapi.Proposal) error { return nil }
 
 type stalledMode struct{ replica.Mode }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
@@ -88,7 +89,7 @@ func (m *replayMove) start(ctx context.Context) (err error) {
 		there = m.broker.Replicas.Of(target)
 	}
 	if there == nil {
-		return m.answered(ctx, engine.Answer{Code: machine.AnswerGone})
+		return m.answered(ctx, logapi.Answer{Code: machine.AnswerGone})
 	}
 	m.source, err = m.broker.holderOf(m.Locator)
 	if err != nil {
@@ -147,7 +148,7 @@ func (m *replayMove) wait(ctx context.Context) error {
 }
 
 // answered sets the outcome, or starts again if the message was edited after it was read.
-func (m *replayMove) answered(ctx context.Context, a engine.Answer) error {
+func (m *replayMove) answered(ctx context.Context, a logapi.Answer) error {
 	switch a.Code {
 	case machine.AnswerOK:
 		m.outcome.Moved = true
@@ -196,7 +197,7 @@ func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target 
 	}
 	message := m.appendMessage(nil, body)
 	remove := model.Change{Queue: m.QueueID, Position: m.Position, What: model.ChangeReplayed, To: target}
-	var stored, removed engine.Answer
+	var stored, removed logapi.Answer
 	err := m.runToEnd(ctx, func(ctx context.Context) (err error) {
 		stored, err = m.source.Transfers.Send(ctx, transfer, there, target, func(dst []byte) []byte { return append(dst, message...) })
 		if err != nil || stored.Code != machine.AnswerOK {

@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -50,7 +51,7 @@ func (b *Broker) Declare(ctx context.Context, ds []model.Declaration) error {
 		encode := func(dst []byte, at model.Instant) []byte {
 			return machine.AppendDeclare(dst, at, b.Mode.Session(), limits, ds)
 		}
-		return b.declareWith(ctx, how, before.IsLong(ds, false), ds, encode, func(engine.Answer) {})
+		return b.declareWith(ctx, how, before.IsLong(ds, false), ds, encode, func(logapi.Answer) {})
 	}
 	err = send(how, ds)
 	if commandlog.RefusedForSpace(err) {
@@ -112,7 +113,7 @@ func (b *Broker) Delete(ctx context.Context, only model.RemoveOnly, ds []model.D
 // declareWith proposes the command from encode, which declares ds, and passes the answer to done. It repeats the command if one of the
 // queues was about to be deleted.
 func (b *Broker) declareWith(
-	ctx context.Context, how commandlog.Durability, long bool, ds []model.Declaration, encode commandlog.Encoder, done func(engine.Answer),
+	ctx context.Context, how commandlog.Durability, long bool, ds []model.Declaration, encode commandlog.Encoder, done func(logapi.Answer),
 ) error {
 	for again, changed := true, false; again; {
 		had, grouping := b.Routes.Load(), b.Mode.Grouping()
@@ -253,10 +254,10 @@ func (b *Broker) noTransientMessages(ds []model.Declaration) error {
 
 // changeMany is change for a declaration or a deletion. A long command is prepared in steps first, so that messages are delivered
 // meanwhile. Other calls of changeMany wait for it, because they would make the preparation start over.
-func (b *Broker) changeMany(ctx context.Context, how commandlog.Durability, long bool, encode commandlog.Encoder) (engine.Answer, error) {
+func (b *Broker) changeMany(ctx context.Context, how commandlog.Durability, long bool, encode commandlog.Encoder) (logapi.Answer, error) {
 	r, safe := b.Replicas.First, b.Guard.Shield(ctx)
 	if err := b.Mode.AwaitReadyUnlessFull(safe); err != nil {
-		return engine.Answer{}, err
+		return logapi.Answer{}, err
 	}
 	// A cluster with full disks skips the draft, since it would log the draft's events and then refuse the command itself.
 	encode, end, err := r.Drafts.Prepare(safe, long && (r.Alone() || how != commandlog.Durably || !r.Log.LowOnSpace()), encode)
@@ -265,15 +266,15 @@ func (b *Broker) changeMany(ctx context.Context, how commandlog.Durability, long
 	case err == nil:
 		return b.change(ctx, how, encode)
 	case r.Alone():
-		return engine.Answer{}, err
+		return logapi.Answer{}, err
 	}
-	return engine.Answer{}, errtext.Errorf("%w: %w", engine.ErrNoQuorum, err) // the same error as from Mode.Enter
+	return logapi.Answer{}, errtext.Errorf("%w: %w", engine.ErrNoQuorum, err) // the same error as from Mode.Enter
 }
 
 // change proposes a topology change, and waits until publishes are routed by it.
-func (b *Broker) change(ctx context.Context, how commandlog.Durability, encode commandlog.Encoder) (engine.Answer, error) {
+func (b *Broker) change(ctx context.Context, how commandlog.Durability, encode commandlog.Encoder) (logapi.Answer, error) {
 	if err := b.Mode.AwaitReadyUnlessFull(b.Guard.Shield(ctx)); err != nil {
-		return engine.Answer{}, err
+		return logapi.Answer{}, err
 	}
 	a, err := b.Replicas.First.Log.Call(ctx, how, encode)
 	if err == nil && how == commandlog.Durably {

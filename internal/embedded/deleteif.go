@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -35,7 +36,7 @@ func (b *Broker) deleteSealed(ctx context.Context, only model.RemoveOnly, ds []m
 			inFlows, err = b.Replicas.SealFlows(ctx, sealed)
 		}
 		if err == nil && !again {
-			var a engine.Answer
+			var a logapi.Answer
 			a, err = b.change(ctx, commandlog.DurablyEvenIfFull, func(dst []byte, at model.Instant) []byte {
 				return machine.AppendRemove(machine.AppendRemoveSealed(dst, at, sealed), at, b.Mode.Session(), only, ds)
 			})

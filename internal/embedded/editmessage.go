@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
@@ -77,7 +78,7 @@ func (b *Broker) holderOf(l backend.Locator) (*replica.Replica, error) {
 }
 
 // changeError converts the answer to a model.Change. AnswerStale is not an error: the caller reads the message again.
-func changeError(a engine.Answer) error {
+func changeError(a logapi.Answer) error {
 	switch a.Code {
 	case machine.AnswerGone:
 		return engine.ErrQueueGone

@@ -12,6 +12,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
@@ -78,7 +79,7 @@ func (t *tally) hasFailed() bool {
 }
 
 // refusedBy records that some of the targets did not take the message, and starts waiting at those that apply backpressure.
-func (t *tally) refusedBy(a engine.Answer, targets []model.QueueID) {
+func (t *tally) refusedBy(a logapi.Answer, targets []model.QueueID) {
 	p := t.p
 	kept, refused, err := machine.DecodeRefused(a.Data)
 	invariant.Check(err == nil, "decode the refusals of a publish: %v", err)
@@ -201,9 +202,9 @@ func (p *publication) submitBranches() {
 		}
 		switch {
 		case errors.Is(err, engine.ErrQueueGone):
-			br.Done(engine.Answer{Code: machine.AnswerGone}, nil)
+			br.Done(logapi.Answer{Code: machine.AnswerGone}, nil)
 		case err != nil:
-			br.Done(engine.Answer{}, err)
+			br.Done(logapi.Answer{}, err)
 		}
 	}
 }
@@ -213,7 +214,7 @@ func (br *branch) AppendTo(dst []byte) []byte {
 	return append(head, body...)
 }
 
-// AppendHead lets the log of a cluster copy the body outside its lock, see engine.Proposal.
+// AppendHead lets the log of a cluster copy the body outside its lock, see logapi.Proposal.
 func (br *branch) AppendHead(dst []byte) (head, body []byte) {
 	p := br.tally.p
 	dst = model.AppendHeader(dst, model.CmdEnqueue, p.at)
@@ -248,7 +249,7 @@ func (br *branch) Yields() bool { return br.tally.p.Yields() }
 // Patience implements storage.Impatient.
 func (br *branch) Patience() context.Context { return br.tally.p.Patience() }
 
-func (br *branch) Done(a engine.Answer, err error) {
+func (br *branch) Done(a logapi.Answer, err error) {
 	t := br.tally
 	if t.p.early && (err != nil || a.Code != machine.AnswerFull) {
 		t.p.settled(br.targets...)
@@ -266,7 +267,7 @@ func (br *branch) Done(a engine.Answer, err error) {
 }
 
 // fullError converts an AnswerFull to an error that names the full queues. It names no message group, since Stats and Health show it.
-func (b *Broker) fullError(a engine.Answer) error {
+func (b *Broker) fullError(a logapi.Answer) error {
 	_, refused, err := machine.DecodeRefused(a.Data)
 	for _, refusal := range refused {
 		why := backend.ErrQueueFull

@@ -10,12 +10,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
-type logPerQueue struct{ engine.Engine }
+type logPerQueue struct{ logapi.Engine }
 
-func (logPerQueue) Placement() engine.Placement { return engine.ShardPerQueue }
+func (logPerQueue) Placement() logapi.Placement { return logapi.ShardPerQueue }
 
 type hookedContext struct {
 	context.Context
@@ -28,7 +29,7 @@ func (c hookedContext) Done() <-chan struct{} {
 }
 
 func TestATimedStepForAQueueThatIsBeingDeleted(t *testing.T) {
-	b := openWrappedBroker(t, func(e engine.Engine) engine.Engine { return logPerQueue{e} })
+	b := openWrappedBroker(t, func(e logapi.Engine) logapi.Engine { return logPerQueue{e} })
 	require.NoError(t, b.Declare(t.Context(), []model.Declaration{model.Settings{Name: "q", MaxMessages: 10}.WithDefaults()}))
 	x := &addition{broker: b, parking: b.Replicas.Of(model.ParkingID)}
 	x.fresh.Flow = "flow"

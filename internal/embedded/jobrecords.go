@@ -12,6 +12,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/consumer"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -150,12 +151,12 @@ func isCorruption(err error) bool {
 }
 
 func (h *queueHistory) eraseCorrupt(ctx context.Context) (erased int) {
-	var jobs iter.Seq2[machine.HistoryChange, []engine.Ref]
+	var jobs iter.Seq2[machine.HistoryChange, []logapi.Ref]
 	if !h.replica.State.InQueue(h.queue, func(q *machine.Queue) { jobs = q.HistoryRefs() }) {
 		return 0
 	}
 	log := h.replica.Log
-	corrupt := func(ref engine.Ref) bool {
+	corrupt := func(ref logapi.Ref) bool {
 		_, err := log.Reader().Log.Read(ref, 0, nil)
 		return isCorruption(err)
 	}
@@ -177,10 +178,10 @@ func (h *queueHistory) eraseCorrupt(ctx context.Context) (erased int) {
 // because Browse does not reach those.
 func (b *Broker) UnreadableRecords(yield func(error) bool) {
 	r := b.Replicas.First
-	var refs []engine.Ref
+	var refs []logapi.Ref
 	r.State.Look(func(m *machine.Machine) {
 		for _, q := range m.Order {
-			q.RecordRefs(func(ref engine.Ref) { refs = append(refs, ref) })
+			q.RecordRefs(func(ref logapi.Ref) { refs = append(refs, ref) })
 		}
 	})
 	slices.Sort(refs)

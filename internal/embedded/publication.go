@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/jobs/identity"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
@@ -26,7 +27,7 @@ type publisher interface {
 	published(p *publication, err error) // called once; must not block
 }
 
-// publication is one message on its way into the log, and the engine.Proposal for it. It takes these steps:
+// publication is one message on its way into the log, and the logapi.Proposal for it. It takes these steps:
 //
 //  1. start validates the message and applies backpressure.
 //  2. submit routes it, and proposes it to the log of its queues. If they are in several logs, fanout.go takes over. For a
@@ -83,7 +84,7 @@ func (p *publication) AppendTo(dst []byte) []byte {
 	return append(head, body...)
 }
 
-// AppendHead lets the log of a cluster copy the body outside its lock, see engine.Proposal.
+// AppendHead lets the log of a cluster copy the body outside its lock, see logapi.Proposal.
 func (p *publication) AppendHead(dst []byte) (head, body []byte) {
 	dst = model.AppendHeader(dst, model.CmdEnqueue, p.at)
 	dst = model.AppendTargets(dst, p.targets)
@@ -101,7 +102,7 @@ func (p *publication) UseReserve() { p.usesReserve = true }
 // Moves implements storage.Mover.
 func (p *publication) Moves() bool { return p.usesReserve }
 
-// Confirmed reports that the publisher gets its confirm without waiting for Done, see engine.Proposal.
+// Confirmed reports that the publisher gets its confirm without waiting for Done, see logapi.Proposal.
 func (p *publication) Confirmed() bool { return p.early }
 
 // Park takes p out of the in-flight limit, like a publish at a full queue, while it waits for the owner of a local queue; see direct.Link.
@@ -127,8 +128,8 @@ func (p *publication) Wakes() bool {
 // Patience implements storage.Impatient: the caller's context limits the wait for room in the log.
 func (p *publication) Patience() context.Context { return p.broker.Guard.Shield(p.ctx) }
 
-// Done implements engine.Proposal. It runs on a goroutine of the log, and must not block.
-func (p *publication) Done(a engine.Answer, err error) {
+// Done implements logapi.Proposal. It runs on a goroutine of the log, and must not block.
+func (p *publication) Done(a logapi.Answer, err error) {
 	switch {
 	case err != nil:
 		p.finish(err)
@@ -355,7 +356,7 @@ func (p *publication) proposalFailed(err error) {
 	switch {
 	case errors.Is(err, engine.ErrQueueGone):
 		p.own()
-		p.Done(engine.Answer{Code: machine.AnswerGone}, nil)
+		p.Done(logapi.Answer{Code: machine.AnswerGone}, nil)
 	case err != nil:
 		p.finish(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -116,7 +117,7 @@ func (batch *publishBatch) outcomes(why error) []error {
 type memoryRun struct {
 	replica *replica.Replica
 	log     *localengine.MemoryLog // of replica; nil: the run is empty
-	ps      []engine.Proposal      // each a publication
+	ps      []logapi.Proposal      // each a publication
 }
 
 // add routes p, and collects it if it goes to an in-memory log. Otherwise it proposes p at once, after the collected ones.

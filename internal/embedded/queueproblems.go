@@ -10,6 +10,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -106,7 +107,7 @@ func (w *workerNames) nodeOf(id model.ConsumerID) string {
 		return "a node that has left"
 	}
 	var names engine.NodeNames
-	if monitor, ok := w.broker.engine.(engine.Monitor); ok {
+	if monitor, ok := w.broker.engine.(logapi.Monitor); ok {
 		names = engine.NamesOf(monitor.Report().Members)
 	}
 	return "node " + names.Of(w.nodes[i].Node)

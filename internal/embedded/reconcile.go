@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -49,7 +50,7 @@ func (b *Broker) Reconcile(ctx context.Context, opts backend.ReconcileOptions, d
 	cmd.InSteps = inSteps
 	before := b.Routes.Load()
 	long := before.IsLong(ds, false) || opts.Prune && before.PruningIsLong()
-	answered := func(a engine.Answer) {
+	answered := func(a logapi.Answer) {
 		result, err := model.DecodeReconciled(a.Data)
 		invariant.Check(err == nil, "decode the changes of a reconcile: %v", err)
 		done.Differences = append(done.Differences, result.Differences...)

@@ -4,11 +4,12 @@ import (
 	"context"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // ReserveStop does not wait for a session, so that a node without a majority answers at once.
 func (b *Broker) ReserveStop(ctx context.Context, opts engine.StopOptions) (engine.StopReservation, error) {
-	if e, ok := b.engine.(engine.StopReserver); ok {
+	if e, ok := b.engine.(logapi.StopReserver); ok {
 		return e.ReserveStop(ctx, opts)
 	}
 	if b.Mode.Alone() {

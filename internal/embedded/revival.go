@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // The ID of a plan lists its groups, each as its number, "-" and the ID that the engine has given it.
@@ -68,8 +69,8 @@ func (b *Broker) Revive(ctx context.Context, queue, planID string) error {
 }
 
 // revivable returns the engine and the Raft groups of a queue, in ascending order, if the cluster can revive queues.
-func (b *Broker) revivable(ctx context.Context, queue, call string) (e engine.Reviver, groups []uint64, _ error) {
-	e, ok := b.engine.(engine.Reviver)
+func (b *Broker) revivable(ctx context.Context, queue, call string) (e logapi.Reviver, groups []uint64, _ error) {
+	e, ok := b.engine.(logapi.Reviver)
 	if !ok {
 		return nil, nil, engine.Invalid("Options.Engine", "is not a cluster that places replicas, so no single queue can lose its majority")
 	}
@@ -116,9 +117,9 @@ func (b *Broker) declaredIn(group uint64, surviving []engine.RevivedQueue) (all 
 	return all
 }
 
-func (b *Broker) clusterReport() engine.Report {
-	if e, ok := b.engine.(engine.Monitor); ok {
+func (b *Broker) clusterReport() logapi.Report {
+	if e, ok := b.engine.(logapi.Monitor); ok {
 		return e.Report()
 	}
-	return engine.Report{}
+	return logapi.Report{}
 }

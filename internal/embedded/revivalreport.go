@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -14,7 +15,7 @@ import (
 const maxReportedQueues = 50
 
 // revivalReport returns the text of a plan. refusals are for the stopped shards that the plan leaves out.
-func revivalReport(groups []engine.GroupRevival, refusals []*engine.InvalidError, cluster engine.Report) (text []string) {
+func revivalReport(groups []engine.GroupRevival, refusals []*engine.InvalidError, cluster logapi.Report) (text []string) {
 	names, parks := engine.NamesOf(cluster.Members), false
 	for _, g := range groups {
 		text = append(text, describeReplicas(g, names), describeQueues(g.Queues), describeLoss(g, names), describeRepeats(g))

@@ -8,10 +8,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -21,10 +21,10 @@ import (
 
 // openTestBroker returns a broker in memory, which is closed when the test ends.
 func openTestBroker(t *testing.T) *Broker {
-	return openWrappedBroker(t, func(e engine.Engine) engine.Engine { return e })
+	return openWrappedBroker(t, func(e logapi.Engine) logapi.Engine { return e })
 }
 
-func openWrappedBroker(t *testing.T, wrap func(engine.Engine) engine.Engine) *Broker {
+func openWrappedBroker(t *testing.T, wrap func(logapi.Engine) logapi.Engine) *Broker {
 	log := slog.New(slog.DiscardHandler)
 	e, err := localengine.Open(t.Context(), "", localengine.Options{Logger: log})
 	require.NoError(t, err)

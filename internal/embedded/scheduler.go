@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replicaset"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
@@ -152,7 +153,7 @@ const (
 	zoneBackoff = time.Minute // the time zone is unknown
 )
 
-// scheduleRun is the engine.Proposal for one run of a schedule.
+// scheduleRun is the logapi.Proposal for one run of a schedule.
 type scheduleRun struct {
 	scheduler *scheduler
 	command   model.ScheduleRun
@@ -179,7 +180,7 @@ func (r *scheduleRun) Durable() bool { return true }
 
 // Done retries if the targets were deleted or refused the message, or if the outcome is unknown. That is safe because the command is
 // idempotent.
-func (r *scheduleRun) Done(a engine.Answer, err error) {
+func (r *scheduleRun) Done(a logapi.Answer, err error) {
 	switch {
 	case err == nil && a.Code == machine.AnswerOK && r.command.Skipped > 0 && r.command.Outcome != model.OutcomeOverlap:
 		r.scheduler.broker.Log.Log(context.Background(), r.skipLevel, "a schedule was late, and skips its missed runs",

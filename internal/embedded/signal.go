@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -107,7 +108,7 @@ func refuseDeadLetter(ctx context.Context, holder *replica.Replica, queue string
 
 // signalError converts the answer to a machine.Signal with a value. The machine compares only texts, so that no replica's state depends on
 // its JSON parser.
-func signalError(a engine.Answer, value string) error {
+func signalError(a logapi.Answer, value string) error {
 	switch a.Code {
 	case machine.AnswerGone, machine.AnswerAbsent:
 		return engine.ErrNotFound

@@ -13,6 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replicaset"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/jobs/identity"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
@@ -246,7 +247,7 @@ func (tx *transaction) sharesGroupByChance(id model.QueueID) bool {
 }
 
 // refused converts an AnswerFull to the caller's error.
-func (tx *transaction) refused(answer engine.Answer) error {
+func (tx *transaction) refused(answer logapi.Answer) error {
 	_, refused, err := machine.DecodeRefused(answer.Data)
 	invariant.Check(err == nil && len(refused) == 1, "decode the refusal of a transaction: %v", err)
 	rejected := &backend.RejectedError{Refusals: []backend.Refusal{tx.broker.refusal(refused[0])}}

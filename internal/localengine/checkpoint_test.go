@@ -11,15 +11,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // stateless is a machine that keeps no command.
 type stateless struct{ snapshots atomic.Int64 }
 
-func (*stateless) Apply(engine.Bodies, []engine.Entry)    {}
+func (*stateless) Apply(logapi.Bodies, []logapi.Entry)    {}
 func (*stateless) Lead(bool)                              {}
-func (*stateless) Restore(engine.Bodies, io.Reader) error { return nil }
+func (*stateless) Restore(logapi.Bodies, io.Reader) error { return nil }
 
 func (m *stateless) Snapshot() (io.WriterTo, error) {
 	m.snapshots.Add(1)
@@ -31,7 +31,7 @@ type filler int
 
 func (f filler) AppendTo(dst []byte) []byte { return append(dst, make([]byte, f)...) }
 func (filler) Durable() bool                { return true }
-func (filler) Done(engine.Answer, error)    {}
+func (filler) Done(logapi.Answer, error)    {}
 
 func TestCheckpointsInMemoryTakeNoSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

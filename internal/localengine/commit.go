@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -76,7 +77,7 @@ func (e *Engine) fsynced(sequence uint64, err error) {
 }
 
 // answer calls Done of a proposal that has been applied. It returns 1 if that has woken a caller of Publish, and otherwise 0.
-func answer(p engine.Proposal, a engine.Answer) (woken int) {
+func answer(p logapi.Proposal, a logapi.Answer) (woken int) {
 	if w, ok := p.(Waker); ok && w.Wakes() {
 		woken = 1
 	}
@@ -85,7 +86,7 @@ func answer(p engine.Proposal, a engine.Answer) (woken int) {
 }
 
 // showRefused calls the optional method Refused of a proposal that has been applied, if its answer asks for that.
-func showRefused(p engine.Proposal, applied *engine.Entry) {
+func showRefused(p logapi.Proposal, applied *logapi.Entry) {
 	if applied.Answer.Code == 0 {
 		return
 	}
@@ -94,12 +95,12 @@ func showRefused(p engine.Proposal, applied *engine.Entry) {
 	}
 }
 
-// ShowsRefused is explained at engine.Proposal.
+// ShowsRefused is explained at logapi.Proposal.
 func (*Log) ShowsRefused() {}
 
 // proposalOf relies on the log returning the owner that Propose gave it.
-func proposalOf(c *storage.Committed) engine.Proposal {
-	p, ok := c.Owner.(engine.Proposal)
+func proposalOf(c *storage.Committed) logapi.Proposal {
+	p, ok := c.Owner.(logapi.Proposal)
 	invariant.Check(ok, "a record in the log is no proposal")
 	return p
 }
@@ -112,9 +113,9 @@ const applyBatch = 64
 // a Go scheduler P, which holds 256 goroutines.
 const wakeBatch = 192
 
-// Waker is a proposal whose Done may wake a publisher; see engine.Proposal.
+// Waker is a proposal whose Done may wake a publisher; see logapi.Proposal.
 type Waker interface {
-	engine.Proposal
+	logapi.Proposal
 	Wakes() bool
 }
 
@@ -131,10 +132,10 @@ func (e *Engine) apply(batch []storage.Committed) (woken int) {
 	e.entries = slices.Grow(e.entries[:0], len(batch))[:len(batch)]
 	for i := range batch {
 		c, entry := &batch[i], &e.entries[i]
-		entry.Ref = engine.Ref(c.Pos)
+		entry.Ref = logapi.Ref(c.Pos)
 		entry.Index = c.Sequence
 		entry.Cmd = c.Data
-		entry.Answer = engine.Answer{}
+		entry.Answer = logapi.Answer{}
 	}
 	s.m.Apply(&e.bodies, e.entries)
 	e.bodies.flush()
@@ -159,9 +160,9 @@ func (e *Engine) fail(batch []storage.Committed, err error) {
 }
 
 // fail calls Done for a proposal after the log has failed. It is not known whether the proposal is on disk.
-func (l *Log) fail(p engine.Proposal, cause error) {
+func (l *Log) fail(p logapi.Proposal, cause error) {
 	l.m.Lead(false)
-	p.Done(engine.Answer{}, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, StorageError(cause)))
+	p.Done(logapi.Answer{}, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, StorageError(cause)))
 	l.finish(1)
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/diskhealth"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/offsite"
 	"github.com/boursemq/bourse/storage"
 )
@@ -46,12 +47,12 @@ type Engine struct {
 	unsynced unsynced
 	identity identity
 
-	entries []engine.Entry // owned by commit; reused
+	entries []logapi.Entry // owned by commit; reused
 	bodies  bodies         // owned by commit
 	yielder *clock.Yielder // owned by commit
 }
 
-func (e *Engine) Placement() engine.Placement { return engine.OneShard }
+func (e *Engine) Placement() logapi.Placement { return logapi.OneShard }
 
 func (e *Engine) Close() error {
 	if e.closing.Swap(true) {

@@ -9,14 +9,15 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/storage"
 )
 
-// Log is the engine.Log of one replica.
+// Log is the logapi.Log of one replica.
 type Log struct {
 	e       *Engine
 	replica uint64
-	m       engine.Machine
+	m       logapi.Machine
 	closed  atomic.Bool
 	release atomic.Pointer[func()] // see ApplyEarly; nil if that was not called
 	empty   chan struct{}          // capacity 1; signals that it refuses and nothing is pending; sent by finish, received by awaitPending
@@ -33,7 +34,7 @@ func (l *Log) Reclaim() {
 	}
 }
 
-func (l *Log) Propose(p engine.Proposal) error {
+func (l *Log) Propose(p logapi.Proposal) error {
 	// In this order: Close sets closed and then reads pending, so one of them sees the other.
 	l.pending.Add(1)
 	if l.closed.Load() {
@@ -58,7 +59,7 @@ func (l *Log) Propose(p engine.Proposal) error {
 }
 
 // append appends n records of p, and returns how many the log has taken.
-func (l *Log) append(p engine.Proposal, n int) (taken int, err error) {
+func (l *Log) append(p logapi.Proposal, n int) (taken int, err error) {
 	durable := p.Durable()
 	if durable && l.release.Load() != nil && isEarly(p) {
 		taken, err = l.e.store.AppendEarly(l.replica, p, n)
@@ -83,10 +84,10 @@ func (l *Log) releaseDeliveries() {
 
 // Unsynced returns the first command that has been applied, or is about to be, and still waits for its fsync. The messages of all earlier
 // commands are durable. If no command waits, the result is AllDurable.
-func (l *Log) Unsynced() engine.Ref { return l.e.unsynced.first() }
+func (l *Log) Unsynced() logapi.Ref { return l.e.unsynced.first() }
 
 // AwaitDurable returns nil when no command up to ref waits for its fsync. The error is that of ctx, or ErrStorage if the fsync has failed.
-func (l *Log) AwaitDurable(ctx context.Context, ref engine.Ref) error {
+func (l *Log) AwaitDurable(ctx context.Context, ref logapi.Ref) error {
 	return l.e.unsynced.await(ctx, ref)
 }
 
@@ -96,7 +97,7 @@ func (l *Log) BeforeWrite(f func(ProposeMany)) bool {
 	l.pending.Add(1) // before closed is read, as in Propose
 	accepted := !l.refuses() && l.e.store.BeforeWrite(func() {
 		defer l.finish(1)
-		f(func(p engine.Proposal, n int) int {
+		f(func(p logapi.Proposal, n int) int {
 			n, _ = l.append(p, n)   // the rest gets the error when it is proposed alone
 			l.pending.Add(int64(n)) // not too late, since this goroutine has yet to write them
 			return n
@@ -108,7 +109,7 @@ func (l *Log) BeforeWrite(f func(ProposeMany)) bool {
 	return accepted
 }
 
-func (l *Log) Read(ref engine.Ref, size int, dst []byte) ([]byte, error) {
+func (l *Log) Read(ref logapi.Ref, size int, dst []byte) ([]byte, error) {
 	return l.e.store.Read(storage.Position(ref), size, dst)
 }
 
@@ -148,7 +149,7 @@ func (l *Log) finish(n int64) {
 }
 
 // ProposeMany proposes p up to n times, and returns how often the log has taken it.
-type ProposeMany func(p engine.Proposal, n int) int
+type ProposeMany func(p logapi.Proposal, n int) int
 
 // bodies passes the machine's references to message bodies on to the log. It batches them, because each call takes a lock, so its owner
 // must call flush. A message that was just applied can be read before the flush, because it is still where it was written.
@@ -157,9 +158,9 @@ type bodies struct {
 	changes []storage.Change
 }
 
-func (b *bodies) Keep(ref engine.Ref, n int) { b.add(storage.Change{Pos: storage.Position(ref), N: n}) }
+func (b *bodies) Keep(ref logapi.Ref, n int) { b.add(storage.Change{Pos: storage.Position(ref), N: n}) }
 
-func (b *bodies) Free(ref engine.Ref) { b.add(storage.Change{Pos: storage.Position(ref), N: -1}) }
+func (b *bodies) Free(ref logapi.Ref) { b.add(storage.Change{Pos: storage.Position(ref), N: -1}) }
 
 func (b *bodies) add(c storage.Change) {
 	b.changes = append(b.changes, c)

@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -14,18 +15,18 @@ import (
 // have references. Each command is written once, into a slab, and a slab is reused when nothing in it is needed any more. At a million
 // messages a second, new memory for each would cost as much as everything else.
 type MemoryLog struct {
-	m    engine.Machine // fixed
+	m    logapi.Machine // fixed
 	gate *admit.Gate    // fixed: is told how much memory the log holds; may be nil
 
 	mu           sync.Mutex // held for each call of m; guards the fields below; taken before the replica lock and that of gate
 	closed       bool
 	index        uint64
-	entries      []engine.Entry // of one call of m; reused
+	entries      []logapi.Entry // of one call of m; reused
 	slabs        []*memorySlab  // the slab of each entry's command, nil if that has memory of its own; reused
 	open         *memorySlab    // the slab that commands are written to; nil: none
 	typicalBytes int            // typical size of a command
 	free         []uint32       // unused places in kept; a stack
-	freed        []engine.Ref   // commands without references after the current call of m
+	freed        []logapi.Ref   // commands without references after the current call of m
 	retired      []*memorySlab  // slabs without commands, which a reader may still be using
 	full         int            // slabs that have commands, not counting open
 	large        int64          // bytes of kept commands outside of slabs
@@ -43,7 +44,7 @@ type MemoryLog struct {
 type keptCommand struct {
 	cmd  []byte // nil: the place is free
 	slab *memorySlab
-	ref  engine.Ref
+	ref  logapi.Ref
 	refs int // guarded by mu only
 }
 
@@ -67,7 +68,7 @@ const (
 )
 
 // NewMemoryLog returns a log for m that reports its memory to gate, which may be nil.
-func NewMemoryLog(m engine.Machine, gate *admit.Gate) *MemoryLog {
+func NewMemoryLog(m logapi.Machine, gate *admit.Gate) *MemoryLog {
 	return &MemoryLog{m: m, gate: gate}
 }
 
@@ -88,13 +89,13 @@ func (l *MemoryLog) report(held int64) {
 }
 
 // Propose calls Done before it returns.
-func (l *MemoryLog) Propose(p engine.Proposal) error { return l.ProposeAll([]engine.Proposal{p}) }
+func (l *MemoryLog) Propose(p logapi.Proposal) error { return l.ProposeAll([]logapi.Proposal{p}) }
 
-// ShowsRefused is explained at engine.Proposal.
+// ShowsRefused is explained at logapi.Proposal.
 func (*MemoryLog) ShowsRefused() {}
 
 // ProposeAll is Propose for several proposals, in order. After an error none was proposed.
-func (l *MemoryLog) ProposeAll(ps []engine.Proposal) error {
+func (l *MemoryLog) ProposeAll(ps []logapi.Proposal) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {
@@ -108,12 +109,12 @@ func (l *MemoryLog) ProposeAll(ps []engine.Proposal) error {
 	return nil
 }
 
-func (l *MemoryLog) apply(ps []engine.Proposal) {
+func (l *MemoryLog) apply(ps []logapi.Proposal) {
 	holdsMessage := false
 	for _, p := range ps {
 		cmd, slab := l.write(p)
 		l.index++
-		l.entries = append(l.entries, engine.Entry{Index: l.index, Cmd: cmd})
+		l.entries = append(l.entries, logapi.Entry{Index: l.index, Cmd: cmd})
 		l.slabs = append(l.slabs, slab)
 		holdsMessage = holdsMessage || model.CommandKind(cmd[0]).HoldsMessage()
 	}
@@ -137,7 +138,7 @@ func (l *MemoryLog) apply(ps []engine.Proposal) {
 }
 
 // write encodes p into the open slab or, if that has no room, into memory of its own.
-func (l *MemoryLog) write(p engine.Proposal) ([]byte, *memorySlab) {
+func (l *MemoryLog) write(p logapi.Proposal) ([]byte, *memorySlab) {
 	if l.generation == 0 && l.open == nil { // take no slab for the first message, since a reply queue often gets no second one
 		cmd := p.AppendTo(nil)
 		l.large += int64(len(cmd))
@@ -217,7 +218,7 @@ func (l *MemoryLog) put() {
 			place = uint32(len(l.kept))
 		}
 		l.generation++
-		e.Ref = engine.Ref(l.generation)<<32 | engine.Ref(place)
+		e.Ref = logapi.Ref(l.generation)<<32 | logapi.Ref(place)
 		l.kept[place-1] = keptCommand{cmd: e.Cmd, slab: l.slabs[i], ref: e.Ref}
 	}
 }
@@ -252,11 +253,11 @@ func (l *MemoryLog) sweep() {
 	}
 }
 
-func (l *MemoryLog) at(ref engine.Ref) *keptCommand { return &l.kept[uint32(ref)-1] }
+func (l *MemoryLog) at(ref logapi.Ref) *keptCommand { return &l.kept[uint32(ref)-1] }
 
-func (l *MemoryLog) Keep(ref engine.Ref, n int) { l.at(ref).refs += n }
+func (l *MemoryLog) Keep(ref logapi.Ref, n int) { l.at(ref).refs += n }
 
-func (l *MemoryLog) Free(ref engine.Ref) {
+func (l *MemoryLog) Free(ref logapi.Ref) {
 	k := l.at(ref)
 	k.refs--
 	if k.refs == 0 {
@@ -264,7 +265,7 @@ func (l *MemoryLog) Free(ref engine.Ref) {
 	}
 }
 
-func (l *MemoryLog) Read(ref engine.Ref, _ int, dst []byte) ([]byte, error) {
+func (l *MemoryLog) Read(ref logapi.Ref, _ int, dst []byte) ([]byte, error) {
 	l.readers.Add(1)
 	defer l.readers.Add(-1)
 	cmd := l.find(ref)
@@ -274,7 +275,7 @@ func (l *MemoryLog) Read(ref engine.Ref, _ int, dst []byte) ([]byte, error) {
 	return append(dst, cmd...), nil
 }
 
-func (l *MemoryLog) find(ref engine.Ref) []byte {
+func (l *MemoryLog) find(ref logapi.Ref) []byte {
 	l.keptMu.RLock()
 	defer l.keptMu.RUnlock()
 	if place := int(uint32(ref)); place > 0 && place <= len(l.kept) && l.kept[place-1].ref == ref {

@@ -12,17 +12,18 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/admit"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
 // keepsSome is a machine that keeps each command that brings a message until it is told to free it.
 type keepsSome struct {
-	engine.Machine
-	kept []engine.Ref
+	logapi.Machine
+	kept []logapi.Ref
 	rng  *rand.Rand
 }
 
-func (k *keepsSome) Apply(bodies engine.Bodies, entries []engine.Entry) {
+func (k *keepsSome) Apply(bodies logapi.Bodies, entries []logapi.Entry) {
 	for i := range entries {
 		if k.rng.Intn(4) > 0 {
 			bodies.Keep(entries[i].Ref, 1)
@@ -52,16 +53,16 @@ func (n sized) AppendTo(dst []byte) []byte {
 
 func (sized) Durable() bool { return false }
 
-func (sized) Done(engine.Answer, error) {}
+func (sized) Done(logapi.Answer, error) {}
 
 // keepsLast is a machine that keeps as many commands as most says, and frees the older ones.
 type keepsLast struct {
-	engine.Machine
-	kept []engine.Ref
+	logapi.Machine
+	kept []logapi.Ref
 	most int
 }
 
-func (k *keepsLast) Apply(bodies engine.Bodies, entries []engine.Entry) {
+func (k *keepsLast) Apply(bodies logapi.Bodies, entries []logapi.Entry) {
 	for i := range entries {
 		bodies.Keep(entries[i].Ref, 1)
 		k.kept = append(k.kept, entries[i].Ref)
@@ -118,12 +119,12 @@ func TestMemoryLogHolds(t *testing.T) {
 func TestMemoryLogGivesPlacesBack(t *testing.T) {
 	k := &keepsLast{most: 2 * maxPlaces}
 	l := NewMemoryLog(k, nil)
-	propose := func(most, size int) engine.Ref {
+	propose := func(most, size int) logapi.Ref {
 		k.most = most
 		require.NoError(t, l.Propose(sized(size)))
 		return k.kept[len(k.kept)-1]
 	}
-	reads := func(ref engine.Ref, size int) {
+	reads := func(ref logapi.Ref, size int) {
 		cmd, err := l.Read(ref, 0, nil)
 		require.NoError(t, err)
 		require.Len(t, cmd, 1+size)
@@ -174,11 +175,11 @@ func TestMemoryLogWaitsForReaders(t *testing.T) {
 
 // keeper is a Machine that keeps each command with a message, and frees the one that it kept before.
 type keeper struct {
-	engine.Machine
-	last engine.Ref
+	logapi.Machine
+	last logapi.Ref
 }
 
-func (k *keeper) Apply(bodies engine.Bodies, entries []engine.Entry) {
+func (k *keeper) Apply(bodies logapi.Bodies, entries []logapi.Entry) {
 	for i := range entries {
 		bodies.Keep(entries[i].Ref, 1)
 		if k.last != 0 {
@@ -195,4 +196,4 @@ func (p rawProposal) AppendTo(dst []byte) []byte { return append(dst, p...) }
 
 func (p rawProposal) Durable() bool { return false }
 
-func (p rawProposal) Done(engine.Answer, error) {}
+func (p rawProposal) Done(logapi.Answer, error) {}

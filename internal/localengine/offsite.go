@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/offsite"
 	"github.com/boursemq/bourse/internal/offsite/logcopy"
 	"github.com/boursemq/bourse/storage"
@@ -108,7 +108,7 @@ const (
 
 // isDue counts a lazy command, and reports whether it must be durable. t may be nil. It leaves out those that a full disk would then
 // refuse, which acks and changes of the prefetch are not.
-func (t *crashTrace) isDue(p engine.Proposal) bool {
+func (t *crashTrace) isDue(p logapi.Proposal) bool {
 	if t == nil {
 		return false
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/storage"
 )
@@ -16,19 +17,19 @@ import (
 type recovered struct {
 	saved   bool           // it is in the checkpoint
 	bytes   int64          // its size there
-	entries []engine.Entry // the log after the checkpoint
+	entries []logapi.Entry // the log after the checkpoint
 	closed  io.WriterTo    // the snapshot of a replica that was open; it replaces the other fields
 }
 
-// alreadyCounted is the engine.Bodies for the snapshot of a closed replica. It ignores references, because the log already counts them.
+// alreadyCounted is the logapi.Bodies for the snapshot of a closed replica. It ignores references, because the log already counts them.
 type alreadyCounted struct{}
 
-func (alreadyCounted) Keep(engine.Ref, int) {}
+func (alreadyCounted) Keep(logapi.Ref, int) {}
 
-func (alreadyCounted) Free(engine.Ref) {}
+func (alreadyCounted) Free(logapi.Ref) {}
 
 // Open replays the log on its first call. The entries of other replicas stay in memory until those are opened.
-func (e *Engine) Open(ctx context.Context, replica uint64, m engine.Machine) (engine.Log, error) {
+func (e *Engine) Open(ctx context.Context, replica uint64, m logapi.Machine) (logapi.Log, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -49,7 +50,7 @@ func (e *Engine) Open(ctx context.Context, replica uint64, m engine.Machine) (en
 }
 
 // register gives m the state of its replica, and opens that. replayed says that this call has replayed the log.
-func (e *Engine) register(ctx context.Context, replica uint64, m engine.Machine) (_ *Log, replayed bool, _ error) {
+func (e *Engine) register(ctx context.Context, replica uint64, m logapi.Machine) (_ *Log, replayed bool, _ error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.closing.Load() {
@@ -97,8 +98,8 @@ func (e *Engine) register(ctx context.Context, replica uint64, m engine.Machine)
 }
 
 // replay applies the log to the machine of a replica. It fails for a new directory on a disk that is already low on space.
-func (e *Engine) replay(ctx context.Context, replica uint64, m engine.Machine) error {
-	var entries []engine.Entry // in a field, they would keep the buffer of a whole segment alive
+func (e *Engine) replay(ctx context.Context, replica uint64, m logapi.Machine) error {
+	var entries []logapi.Entry // in a field, they would keep the buffer of a whole segment alive
 	err := e.store.Replay(func(batch []storage.Committed) error {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -106,7 +107,7 @@ func (e *Engine) replay(ctx context.Context, replica uint64, m engine.Machine) e
 		entries = entries[:0]
 		for i := range batch {
 			c := &batch[i]
-			entry := engine.Entry{Index: c.Sequence, Ref: engine.Ref(c.Pos), Cmd: c.Data}
+			entry := logapi.Entry{Index: c.Sequence, Ref: logapi.Ref(c.Pos), Cmd: c.Data}
 			if c.Stream == replica {
 				entries = append(entries, entry)
 				continue
@@ -150,7 +151,7 @@ func RefuseNewer(err *error) {
 }
 
 // applyReplayed applies entries that an earlier process wrote.
-func applyReplayed(m engine.Machine, refs *bodies, entries []engine.Entry) (err error) {
+func applyReplayed(m logapi.Machine, refs *bodies, entries []logapi.Entry) (err error) {
 	defer RefuseNewer(&err)
 	m.Apply(refs, entries)
 	refs.flush()
@@ -180,7 +181,7 @@ func (e *Engine) scanNewestCheckpoint(fn func(replica uint64, state io.Reader) e
 }
 
 // restore gives m its snapshot from the checkpoint. bytes is the snapshot's size.
-func (e *Engine) restore(replica uint64, m engine.Machine, bytes int64) error {
+func (e *Engine) restore(replica uint64, m logapi.Machine, bytes int64) error {
 	done := errors.New("restored")
 	err := e.scanNewestCheckpoint(func(id uint64, state io.Reader) error {
 		if id != replica {

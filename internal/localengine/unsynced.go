@@ -8,7 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -22,19 +22,19 @@ import (
 // The log on disk is the same either way, and so is its replay. A power cut loses a suffix of the log, so it never keeps an ack and loses a
 // command that was applied before it.
 
-// Early is a proposal that need not keep in step with the fsyncs. engine.Proposal has the conditions.
+// Early is a proposal that need not keep in step with the fsyncs. logapi.Proposal has the conditions.
 type Early interface {
-	engine.Proposal
+	logapi.Proposal
 	Early() bool
 }
 
-func isEarly(p engine.Proposal) bool {
+func isEarly(p logapi.Proposal) bool {
 	e, ok := p.(Early)
 	return ok && e.Early()
 }
 
 // AllDurable is the result of Log.Unsynced while no command waits for an fsync. It is greater than every Ref.
-const AllDurable = engine.Ref(math.MaxUint64)
+const AllDurable = logapi.Ref(math.MaxUint64)
 
 // unsynced has the commands that are applied and wait for an fsync. The zero value is ready for use.
 type unsynced struct {
@@ -52,19 +52,19 @@ type unsynced struct {
 
 // heldAnswer is the answer to a proposal, until the durable commands up to that proposal are fsynced.
 type heldAnswer struct {
-	engine.Answer
-	proposal engine.Proposal
+	logapi.Answer
+	proposal logapi.Proposal
 	log      *Log
-	ref      engine.Ref
+	ref      logapi.Ref
 	awaited  uint64 // the sequence number of the last durable command up to this one
 }
 
 // maxKeptAnswers is the largest buffer of held answers that is kept for reuse.
 const maxKeptAnswers = 1 << 14
 
-func (u *unsynced) first() engine.Ref {
+func (u *unsynced) first() logapi.Ref {
 	if from := u.from.Load(); from != 0 {
-		return engine.Ref(from)
+		return logapi.Ref(from)
 	}
 	return AllDurable
 }
@@ -83,7 +83,7 @@ func (u *unsynced) begin(batch []storage.Committed) {
 }
 
 // hold keeps the answer to an applied proposal if that must wait, and reports whether it has.
-func (u *unsynced) hold(log *Log, p engine.Proposal, applied *engine.Entry) bool {
+func (u *unsynced) hold(log *Log, p logapi.Proposal, applied *logapi.Entry) bool {
 	awaited := applied.Index
 	switch {
 	case applied.Index > u.durable && p.Durable():
@@ -92,7 +92,7 @@ func (u *unsynced) hold(log *Log, p engine.Proposal, applied *engine.Entry) bool
 	default:
 		awaited = u.held[len(u.held)-1].awaited
 	}
-	answer := engine.Answer{Code: applied.Answer.Code, Data: bytes.Clone(applied.Answer.Data)}
+	answer := logapi.Answer{Code: applied.Answer.Code, Data: bytes.Clone(applied.Answer.Data)}
 	u.held = append(u.held, heldAnswer{Answer: answer, proposal: p, log: log, ref: applied.Ref, awaited: awaited})
 	return true
 }
@@ -107,7 +107,7 @@ func (u *unsynced) advance(sequence uint64) []heldAnswer {
 	if n == 0 {
 		return nil
 	}
-	var from engine.Ref
+	var from logapi.Ref
 	if n < len(u.held) {
 		from = u.held[n].ref
 	}
@@ -143,7 +143,7 @@ func (u *unsynced) wake(err error) {
 }
 
 // await implements Log.AwaitDurable.
-func (u *unsynced) await(ctx context.Context, ref engine.Ref) error {
+func (u *unsynced) await(ctx context.Context, ref logapi.Ref) error {
 	for ref >= u.first() {
 		changed, err := u.watch()
 		if ref < u.first() {

@@ -3,8 +3,8 @@ package machine
 import (
 	"fmt"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -13,7 +13,7 @@ import (
 // Applied is the result of one command: the answer, and how many references to the command the queues have taken. The log must keep the
 // command until it has seen that many EffectFree for it.
 type Applied struct {
-	Answer engine.Answer
+	Answer logapi.Answer
 	Kept   int
 }
 
@@ -22,7 +22,7 @@ type Applied struct {
 //
 // An unknown or undecodable command comes from a bug or from a newer version. Apply then panics with a NewerCommand or an Undecodable,
 // because the process must stop rather than guess.
-func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Effect) {
+func (m *Machine) Apply(ref logapi.Ref, cmd []byte, out []Effect) (Applied, []Effect) {
 	r := wire.NewReader(cmd)
 	kind := model.CommandKind(r.Byte())
 	at := model.Instant(r.Uint64())
@@ -246,7 +246,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 }
 
 // applyShared is Apply for the commands that only clusters have. r is behind the header.
-func (m *Machine) applyShared(ref engine.Ref, cmd []byte, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
+func (m *Machine) applyShared(ref logapi.Ref, cmd []byte, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	//exhaustive:ignore
 	switch model.CommandKind(cmd[0]) {
 	case model.CmdLead:

@@ -4,9 +4,9 @@ import (
 	"math"
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
@@ -98,7 +98,7 @@ func (m *Machine) prepareMerge(c Clock) (*Machine, error) {
 	}
 	if by := c.Ahead - m.Ahead; by != 0 { // a clock was corrected while the groups still had leaders with separate clocks
 		m.shift(by)
-		shifted, err := DecodeMachine(m.AppendTo(nil), func(engine.Ref) {})
+		shifted, err := DecodeMachine(m.AppendTo(nil), func(logapi.Ref) {})
 		if err != nil {
 			return nil, errtext.Errorf("move a group to the time of the metadata group: %w", err)
 		}
@@ -173,7 +173,7 @@ func (m *Machine) Replaying(d model.TransferID) (model.Change, bool) {
 }
 
 // Refs yields each reference of q, which has no unacked messages.
-func (q *Queue) Refs(yield func(engine.Ref)) {
+func (q *Queue) Refs(yield func(logapi.Ref)) {
 	q.ready.Each(func(e Entry) bool { yield(e.Ref); return true })
 	btree.Ascend(q.delayed, func(d delayed) bool { yield(d.Ref); return true })
 	btree.Ascend(q.dying, func(d dying) bool { yield(d.Ref); return true })

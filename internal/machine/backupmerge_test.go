@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -18,7 +18,7 @@ type testCluster struct {
 	*testing.T
 	metadata *Machine
 	groups   []*Machine
-	ref      engine.Ref
+	ref      logapi.Ref
 }
 
 const clusterTime = model.MinPlausibleTime + model.Instant(time.Hour)
@@ -97,17 +97,17 @@ func TestMerge(t *testing.T) {
 			require.Equal(t, []model.QueueID{want}, targets)
 			require.Equal(t, key == "missing", why == model.ReasonUnroutable && len(deaths) == 2)
 		}
-		var refs, kept []engine.Ref
+		var refs, kept []logapi.Ref
 		for _, q := range x.Order {
-			q.Refs(func(ref engine.Ref) { refs = append(refs, ref+100) })
+			q.Refs(func(ref logapi.Ref) { refs = append(refs, ref+100) })
 		}
-		moved := x.RelocatedView(func(_ model.QueueID, ref engine.Ref) engine.Ref { return ref + 100 })
-		m, err := DecodeMachine(moved.AppendTo(nil), func(ref engine.Ref) { kept = append(kept, ref) })
+		moved := x.RelocatedView(func(_ model.QueueID, ref logapi.Ref) logapi.Ref { return ref + 100 })
+		m, err := DecodeMachine(moved.AppendTo(nil), func(ref logapi.Ref) { kept = append(kept, ref) })
 		require.NoError(t, err)
 		m.Check()
 		require.Equal(t, refs, kept)
 		require.Len(t, refs, 6)
-		require.Greater(t, slices.Min(refs), engine.Ref(100))
+		require.Greater(t, slices.Min(refs), logapi.Ref(100))
 		require.Equal(t, 2*time.Hour, m.Queues[3].Def.Expires)
 		require.True(t, m.senders.Has(2, model.Stamp{Sender: 1, Seq: 3}))
 		states = append(states, m.AppendTo(nil))
@@ -118,14 +118,14 @@ func TestMerge(t *testing.T) {
 func TestMergeWithLaggingMetadata(t *testing.T) {
 	c := newTestCluster(t, 0, model.Settings{Name: "a", Shards: 2})
 	const messages = 2000 // so that some are packed
-	for i := range engine.Ref(messages) {
+	for i := range logapi.Ref(messages) {
 		c.groups[1].Apply(1+i, publishTo(3, model.Message{}, nil), nil)
 	}
 	x, err := Merge(newTestCluster(t, 0).metadata, c.groups[1:])
 	require.NoError(t, err)
-	moved := x.RelocatedView(func(_ model.QueueID, ref engine.Ref) engine.Ref { return 1000 * ref })
-	want := engine.Ref(0)
-	m, err := DecodeMachine(moved.AppendTo(nil), func(ref engine.Ref) { want += 1000; require.Equal(t, want, ref) })
+	moved := x.RelocatedView(func(_ model.QueueID, ref logapi.Ref) logapi.Ref { return 1000 * ref })
+	want := logapi.Ref(0)
+	m, err := DecodeMachine(moved.AppendTo(nil), func(ref logapi.Ref) { want += 1000; require.Equal(t, want, ref) })
 	require.NoError(t, err)
 	require.Equal(t, []model.QueueID{3}, x.Undeclared)
 	require.Len(t, m.Topology.QueuesOf("a"), 2)

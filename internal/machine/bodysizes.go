@@ -1,9 +1,9 @@
 package machine
 
 import (
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -146,7 +146,7 @@ func (q *Queue) viewOverheads() func(*sectionWriter) {
 	}
 }
 
-func (*Machine) decodeOverheads(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
+func (*Machine) decodeOverheads(q *Queue, r *wire.Reader, _ func(logapi.Ref)) {
 	s := &overheads{all: newOverheads()}
 	last := uint64(0)
 	for range r.Count(2) {

@@ -4,7 +4,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -62,7 +62,7 @@ func (c Leave) AppendTo(dst []byte, at model.Instant) []byte {
 }
 
 // applyLeased is Apply for the commands of clients' leases. r is behind the header.
-func (m *Machine) applyLeased(kind model.CommandKind, r *wire.Reader, out []Effect) (answer engine.Answer, _ []Effect) {
+func (m *Machine) applyLeased(kind model.CommandKind, r *wire.Reader, out []Effect) (answer logapi.Answer, _ []Effect) {
 	//exhaustive:ignore
 	switch kind {
 	case model.CmdAttachLeased:
@@ -189,17 +189,17 @@ func DecodeClaimed(data []byte) (epoch uint64, states []model.TagState) {
 	return epoch, states
 }
 
-func (m *Machine) claim(x *Claim, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) claim(x *Claim, out []Effect) (logapi.Answer, []Effect) {
 	q := m.queue(x.Queue)
 	if q == nil {
-		return engine.Answer{Code: AnswerGone}, out
+		return logapi.Answer{Code: AnswerGone}, out
 	}
 	c := q.consumers.WithKey(x.Key)
 	switch {
 	case c == nil:
-		return engine.Answer{Code: AnswerAbsent}, out
+		return logapi.Answer{Code: AnswerAbsent}, out
 	case x.Generation <= c.Generation() || !m.mayAttach(x.Consumer) || q.consumers.Find(x.Consumer) != nil:
-		return engine.Answer{Code: AnswerStale}, out
+		return logapi.Answer{Code: AnswerStale}, out
 	}
 	if c.Requeue() == ledger.RequeueRecalled {
 		out = q.requeueDeliveries(c, math.MaxInt, out)
@@ -210,7 +210,7 @@ func (m *Machine) claim(x *Claim, out []Effect) (engine.Answer, []Effect) {
 	q.consumers.Claim(c, takeover, q.now)
 	q.orderConsumers()
 	out = m.advance(q, out)
-	return engine.Answer{Code: AnswerOK, Data: append(wire.AppendUvarint(nil, q.EpochOf(c.ID())), states...)}, out
+	return logapi.Answer{Code: AnswerOK, Data: append(wire.AppendUvarint(nil, q.EpochOf(c.ID())), states...)}, out
 }
 
 // keepOnly requeues the deliveries of c that are not in tags, and returns the model.TagState of each of tags.

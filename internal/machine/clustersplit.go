@@ -3,8 +3,8 @@ package machine
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -82,20 +82,20 @@ func (m *Machine) piece(role Role, t *topology.Topology) *Machine {
 }
 
 // Refs returns the commands that hold the messages of the piece, each once, in ascending order.
-func (p Piece) Refs() []engine.Ref {
+func (p Piece) Refs() []logapi.Ref {
 	n := 0
 	for _, q := range p.Machine.Order {
 		n += q.Size()
 	}
-	refs := make([]engine.Ref, 0, n)
+	refs := make([]logapi.Ref, 0, n)
 	for _, q := range p.Machine.Order { // a piece has no unacked messages
-		q.Refs(func(ref engine.Ref) { refs = append(refs, ref) })
+		q.Refs(func(ref logapi.Ref) { refs = append(refs, ref) })
 	}
 	slices.Sort(refs)
 	return slices.Compact(refs)
 }
 
 // View returns the state of the piece for another log, which has the command of each ref at moved(ref).
-func (p Piece) View(moved func(engine.Ref) engine.Ref) *View {
-	return p.Machine.RelocatedView(func(_ model.QueueID, ref engine.Ref) engine.Ref { return moved(ref) })
+func (p Piece) View(moved func(logapi.Ref) logapi.Ref) *View {
+	return p.Machine.RelocatedView(func(_ model.QueueID, ref logapi.Ref) logapi.Ref { return moved(ref) })
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -23,7 +24,7 @@ func TestSplit(t *testing.T) {
 	}
 	require.Equal(t, AnswerOK, s.apply(AppendDeclare(nil, s.now, 0, topology.Limits{}, ds)).Answer.Code)
 	id := func(name string) model.QueueID { def, _ := s.m.Topology.Queue(name); return def.ID }
-	want := map[model.QueueID][]engine.Ref{}
+	want := map[model.QueueID][]logapi.Ref{}
 	publish := func(m model.Message, targets ...model.QueueID) {
 		s.apply(model.AppendMessage(model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), targets), &m, model.MessageID{},
 			nil))
@@ -40,20 +41,20 @@ func TestSplit(t *testing.T) {
 	s.apply(Attach{Queue: id("fatal"), Consumer: 1, Prefetch: 1}.AppendTo(nil, s.now)) // Split makes its delivery die
 	stamp := model.Stamp{Sender: 7, Seq: 1}
 	s.publish(stamp, false, id("open"))
-	want[id("open")] = []engine.Ref{s.ref + 1000}
+	want[id("open")] = []logapi.Ref{s.ref + 1000}
 	ids := map[string]model.QueueID{"left": id("left"), "right": id("right"), "fatal": id("fatal"), "open": id("open")}
 
 	pieces := s.m.Split(s.now+1, topology.Grouping{MaxGroups: 3})
 	require.Len(t, pieces, 5)
-	got, homes := map[model.QueueID][]engine.Ref{}, map[model.QueueID]*Machine{}
+	got, homes := map[model.QueueID][]logapi.Ref{}, map[model.QueueID]*Machine{}
 	for _, p := range pieces {
 		var snapshot []byte
-		require.NoError(t, p.View(func(ref engine.Ref) engine.Ref { return ref + 1000 }).Write(func(piece []byte) error {
+		require.NoError(t, p.View(func(ref logapi.Ref) logapi.Ref { return ref + 1000 }).Write(func(piece []byte) error {
 			snapshot = append(snapshot, piece...)
 			return nil
 		}))
-		kept := map[engine.Ref]bool{}
-		m, err := DecodeMachine(snapshot, func(ref engine.Ref) { kept[ref-1000] = true })
+		kept := map[logapi.Ref]bool{}
+		m, err := DecodeMachine(snapshot, func(ref logapi.Ref) { kept[ref-1000] = true })
 		require.NoError(t, err)
 		m.Check()
 		require.Equal(t, engine.Features()[:RulesLatest+1], m.Features())

@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/topology"
@@ -107,7 +108,7 @@ func TestCommandRoundTrip(t *testing.T) {
 
 		n := model.Change{
 			Queue: queue, What: model.ChangeKind(rapid.IntRange(1, int(model.ChangeReplay)).Draw(t, "what")),
-			Priority: rapid.Byte().Draw(t, "priority"), Ref: engine.Ref(rapid.Uint64().Draw(t, "ref")),
+			Priority: rapid.Byte().Draw(t, "priority"), Ref: logapi.Ref(rapid.Uint64().Draw(t, "ref")),
 			Position: model.Position{
 				Seq: rapid.Uint64().Draw(t, "seq"), At: model.Instant(rapid.Int64().Draw(t, "until")), Slot: s.Slot,
 				State: model.State(rapid.IntRange(0, int(model.StateDying)).Draw(t, "state")), Level: rapid.Byte().Draw(t, "level"),
@@ -234,7 +235,7 @@ func TestTakenDeliveryRoundTrip(t *testing.T) {
 		want := Effect{
 			Kind: EffectDeliver, Queue: model.QueueID(u64.Draw(t, "queue")), Consumer: model.ConsumerID(u64.Draw(t, "consumer")),
 			Tag: u64.Draw(t, "tag"), Slot: model.SlotID(rapid.Int32().Draw(t, "slot")), Seq: u64.Draw(t, "seq"),
-			Ref:  engine.Ref(u64.Draw(t, "ref")),
+			Ref:  logapi.Ref(u64.Draw(t, "ref")),
 			Size: rapid.Uint32().Draw(t, "size"), Deliveries: rapid.Uint32().Draw(t, "deliveries"),
 			Failures: rapid.Uint32().Draw(t, "failures"), At: model.Instant(rapid.Int64().Draw(t, "at")),
 			Arrived: model.Instant(rapid.Int64().Draw(t, "arrived")),

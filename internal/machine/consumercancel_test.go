@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -14,7 +14,7 @@ import (
 // change only where the feature is used. Method: a machine with one queue, which is replaced by its snapshot.
 
 func (s *single) reload() {
-	m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+	m, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 	require.NoError(s.t, err)
 	m.Check()
 	s.m = m
@@ -42,7 +42,7 @@ func TestCancelledAndExclusiveConsumersInASnapshot(t *testing.T) {
 	require.Equal(t, []int{1, 2}, []int{s.q.consumers.Subscribed(), s.q.Size()})
 
 	*private[int32](s.q.consumers.All()[0], "prefetch") = 1
-	_, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+	_, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 	require.Error(t, err, "a cancelled consumer with a prefetch")
 }
 

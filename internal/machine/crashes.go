@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -106,7 +106,7 @@ func (q *Queue) viewCrashes() func(*sectionWriter) {
 	}
 }
 
-func (*Machine) decodeCrashes(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
+func (*Machine) decodeCrashes(q *Queue, r *wire.Reader, _ func(logapi.Ref)) {
 	q.crashes.Decode(r)
 	if r.Err() != nil || q.crashes.IsEmpty() || !q.crashesHaveMessages() {
 		r.Fail()

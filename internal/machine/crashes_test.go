@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
@@ -290,7 +290,7 @@ func TestContainmentIsDeterministic(t *testing.T) {
 			require.True(t, slices.Equal(out, s.effects(EffectDeliver)), "seed %d", seed)
 			held = append(held[max(len(held)-8, 0):], out...)
 		}
-		_, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+		_, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 		require.NoError(t, err)
 	}
 }

@@ -3,9 +3,9 @@ package machine
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -136,12 +136,12 @@ func (q *Queue) dyingMessage(seq uint64) (dying, bool) {
 
 // move carries out a CmdMove, which enqueues a dead letter and removes it from its source in one step. It does nothing if the message is no
 // longer dying, because an earlier command has moved it. If a target has no room, the message stays in its source (moveToSome).
-func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
+func (m *Machine) move(ref logapi.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
 	source, seq := m.queue(model.QueueID(r.Uvarint())), r.Uvarint()
 	mustDecode(model.CmdMove, r.Err())
 	d, dies := source.dyingMessage(seq)
 	if !dies {
-		return Applied{Answer: engine.Answer{Code: AnswerStale}}, out
+		return Applied{Answer: logapi.Answer{Code: AnswerStale}}, out
 	}
 	var refused []Refusal
 	refused, out = m.fullTargets(source, d, size, *r, out)
@@ -211,7 +211,7 @@ func (q *Queue) forgetCopies(seq uint64) {
 
 // moveToSome is the rest of move, if some targets have refused the message or have it already. r is at the targets.
 func (m *Machine) moveToSome(
-	source *Queue, seq uint64, refused []Refusal, ref engine.Ref, size int, r *wire.Reader, out []Effect,
+	source *Queue, seq uint64, refused []Refusal, ref logapi.Ref, size int, r *wire.Reader, out []Effect,
 ) (res Applied, _ []Effect) {
 	targets := model.DecodeTargets(r)
 	var in incoming
@@ -262,7 +262,7 @@ func (q *Queue) viewCopies() func(*sectionWriter) {
 	}
 }
 
-func (*Machine) decodeCopies(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
+func (*Machine) decodeCopies(q *Queue, r *wire.Reader, _ func(logapi.Ref)) {
 	var last letterCopy
 	for range r.Count(2) {
 		c := letterCopy{r.Uvarint(), model.QueueID(r.Uvarint())}

@@ -6,13 +6,14 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-func (m *Machine) declare(d *Draft, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) declare(d *Draft, out []Effect) (logapi.Answer, []Effect) {
 	out = m.deleteExpired(out)
 	m.complete(d)
 	session, ds, had, next, created, err := d.session, d.ds, d.had, d.next, d.queues, d.err
@@ -20,7 +21,7 @@ func (m *Machine) declare(d *Draft, out []Effect) (engine.Answer, []Effect) {
 		err = m.mayOwn(session, created)
 	}
 	if err != nil {
-		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
+		return logapi.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 	}
 	next.SetOwner(session, created)
 	next.AssignGroups(created, d.grouping)
@@ -49,9 +50,9 @@ func (m *Machine) adopt(next *topology.Topology, out []Effect) []Effect {
 	return out
 }
 
-func (m *Machine) remove(d *Draft, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) remove(d *Draft, out []Effect) (logapi.Answer, []Effect) {
 	if d == nil { // the program stopped at this command, so nothing was removed, and the directory must still open
-		return engine.Answer{Code: AnswerError, Data: appendError(nil, engine.Invalid("Declaration", "has invalid settings"))}, out
+		return logapi.Answer{Code: AnswerError, Data: appendError(nil, engine.Invalid("Declaration", "has invalid settings"))}, out
 	}
 	out = m.deleteExpired(out)
 	m.complete(d)
@@ -60,7 +61,7 @@ func (m *Machine) remove(d *Draft, out []Effect) (engine.Answer, []Effect) {
 		err = m.removable(d.only, ds, d.sealed)
 	}
 	if err != nil {
-		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
+		return logapi.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 	}
 	answer := m.reroute(m.Topology, next, ds, true)
 	if next == m.Topology {
@@ -222,7 +223,7 @@ func (m *Machine) DryRun(d *Draft, pause func()) (model.Reconciled, []model.Queu
 }
 
 // reconcile carries out a CmdReconcile.
-func (m *Machine) reconcile(d *Draft, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) reconcile(d *Draft, out []Effect) (logapi.Answer, []Effect) {
 	answer, out := m.declare(d, out)
 	if answer.Code == AnswerError {
 		return answer, out
@@ -293,7 +294,7 @@ func (m *Machine) AllRoute(reroutes uint64) bool {
 // reroute returns the answer to a command that has turned had into next by declaring or removing ds. If the caller has to wait for all
 // nodes, the answer is AnswerNumber plus the Reroutes to wait for. The caller waits even if nothing has changed, because another call may
 // just have made the same change.
-func (m *Machine) reroute(had, next *topology.Topology, ds []model.Declaration, removes bool) engine.Answer {
+func (m *Machine) reroute(had, next *topology.Topology, ds []model.Declaration, removes bool) logapi.Answer {
 	unnoticed := func(d model.Declaration) bool {
 		switch d := d.(type) {
 		case route.Binding:
@@ -309,12 +310,12 @@ func (m *Machine) reroute(had, next *topology.Topology, ds []model.Declaration, 
 	_, before, _ := had.Size()
 	_, bindings, _ := next.Size()
 	if !m.members.confirm || m.Role != RoleMetadata || bindings == before && !slices.ContainsFunc(ds, unnoticed) {
-		return engine.Answer{Code: AnswerOK}
+		return logapi.Answer{Code: AnswerOK}
 	}
 	if next.Table != had.Table {
 		next.Reroutes++
 	}
-	return engine.Answer{Code: AnswerNumber + next.Reroutes}
+	return logapi.Answer{Code: AnswerNumber + next.Reroutes}
 }
 
 // appendReroutes encodes for a snapshot whether Reroutes is being counted, its value, and the value that each node has confirmed.

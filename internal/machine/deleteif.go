@@ -3,7 +3,7 @@ package machine
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
@@ -41,7 +41,7 @@ func AppendSeal(dst []byte, at model.Instant, only model.RemoveOnly, seals []top
 	return appendSeals(append(model.AppendHeader(dst, model.CmdSeal, at), byte(only)), seals...)
 }
 
-func (m *Machine) seal(r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) seal(r *wire.Reader, out []Effect) (logapi.Answer, []Effect) {
 	only, seals := model.RemoveOnly(r.Byte()), decodeSeals(r)
 	if only == 0 || only > model.OnlyUnused|model.OnlyEmpty || m.Role.Declares() {
 		r.Fail()
@@ -50,10 +50,10 @@ func (m *Machine) seal(r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
 	for _, s := range seals {
 		q := m.queue(s.Queue)
 		if q == nil || q.Revision != s.Revision {
-			return engine.Answer{Code: AnswerStale}, out
+			return logapi.Answer{Code: AnswerStale}, out
 		}
 		if err := m.queueRemovable(only, &q.Def); err != nil {
-			return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
+			return logapi.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 		}
 	}
 	for _, s := range seals {
@@ -61,7 +61,7 @@ func (m *Machine) seal(r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
 		q.sealed |= only
 		out = append(out, q.retireEffect())
 	}
-	return engine.Answer{Code: AnswerOK}, out
+	return logapi.Answer{Code: AnswerOK}, out
 }
 
 // AppendRemoveSealed appends the beginning of a command for the metadata group: the seals. A whole command of AppendRemove follows. The
@@ -70,7 +70,7 @@ func AppendRemoveSealed(dst []byte, at model.Instant, seals []topology.Seal) []b
 	return appendSeals(model.AppendHeader(dst, model.CmdRemoveSealed, at), seals...)
 }
 
-func (m *Machine) removeSealed(r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) removeSealed(r *wire.Reader, out []Effect) (logapi.Answer, []Effect) {
 	seals, removal := decodeSeals(r), r.Rest()
 	if len(removal) < model.CommandHeader || model.CommandKind(removal[0]) != model.CmdRemove || !m.Role.Declares() {
 		r.Fail()
@@ -85,7 +85,7 @@ func (m *Machine) removeSealed(r *wire.Reader, out []Effect) (engine.Answer, []E
 		sealed[s] = true
 	}
 	if slices.ContainsFunc(m.Topology.Seals(d.ds, m.Role == RoleMetadata), func(s topology.Seal) bool { return !sealed[s] }) {
-		return engine.Answer{Code: AnswerStale}, out
+		return logapi.Answer{Code: AnswerStale}, out
 	}
 	d.sealed = true
 	return m.remove(d, out)

@@ -3,7 +3,7 @@ package machine
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
@@ -188,16 +188,16 @@ func decodeTake(r *wire.Reader) Take {
 }
 
 // take delivers one message to a consumer, regardless of its prefetch. The answer holds the delivery.
-func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) take(c Take, out []Effect) (logapi.Answer, []Effect) {
 	out = m.deleteExpired(out)
 	q := m.queue(c.Queue)
 	if q == nil || q.lifetime.deleteReason != DeleteNone {
-		return engine.Answer{Code: AnswerGone}, out
+		return logapi.Answer{Code: AnswerGone}, out
 	}
 	out = q.fireTimers(out)
 	holder := q.consumers.Find(c.Consumer)
 	if holder == nil || holder.Detaching() || holder.Unclaimed() {
-		return engine.Answer{Code: AnswerStale}, m.advance(q, out) // messages that became due above go to other consumers
+		return logapi.Answer{Code: AnswerStale}, m.advance(q, out) // messages that became due above go to other consumers
 	}
 	revived := q.horizon() < q.now
 	q.markUsed()
@@ -209,21 +209,21 @@ func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 		out = q.fireTimers(out)
 	}
 	if q.deliveryBlocked() || q.Def.RefusesGet() {
-		return engine.Answer{Code: AnswerHeld}, m.advance(q, out)
+		return logapi.Answer{Code: AnswerHeld}, m.advance(q, out)
 	}
 	if q.share > 0 && q.deliveryMustWait() {
-		return engine.Answer{Code: AnswerLater}, m.advance(q, out)
+		return logapi.Answer{Code: AnswerLater}, m.advance(q, out)
 	}
 	if !q.servable() && q.groups.PausedReady() > 0 {
-		return engine.Answer{Code: AnswerHeld}, m.advance(q, out)
+		return logapi.Answer{Code: AnswerHeld}, m.advance(q, out)
 	}
 	if !q.servable() {
-		return engine.Answer{Code: AnswerEmpty}, m.advance(q, out)
+		return logapi.Answer{Code: AnswerEmpty}, m.advance(q, out)
 	}
 	out = q.deliverNext(holder, out)
 	e := out[len(out)-1] // the delivery goes into the answer instead
 	out = m.advance(q, out[:len(out)-1])
-	return engine.Answer{Code: AnswerOK, Data: e.appendTo(nil)}, out
+	return logapi.Answer{Code: AnswerOK, Data: e.appendTo(nil)}, out
 }
 
 // appendTo encodes a delivery for the answer to a take.
@@ -247,7 +247,7 @@ func DecodeDelivery(b []byte) (Effect, error) {
 	r := wire.NewReader(b)
 	e := Effect{
 		Kind: EffectDeliver, Queue: model.QueueID(r.Uint64()), Consumer: model.ConsumerID(r.Uint64()), Tag: r.Uint64(),
-		Slot: model.SlotID(r.Uint32()), Seq: r.Uint64(), Ref: engine.Ref(r.Uint64()), Size: r.Uint32(), Part: r.Byte(),
+		Slot: model.SlotID(r.Uint32()), Seq: r.Uint64(), Ref: logapi.Ref(r.Uint64()), Size: r.Uint32(), Part: r.Byte(),
 		Deliveries: r.Uint32(), Failures: r.Uint32(), At: model.Instant(r.Uint64()), Arrived: model.Instant(r.Uint64()),
 	}
 	return e, r.Done()

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
@@ -38,7 +38,7 @@ func TestDowntimeWalk(t *testing.T) {
 		w.m = NewMachine(RoleAll, topology.New(topology.Limits{}))
 		restored := NewMachine(RoleAll, topology.New(topology.Limits{}))
 		var dead []Effect
-		ref := engine.Ref(0)
+		ref := logapi.Ref(0)
 		apply := func(cmd []byte) Applied {
 			ref++
 			before := append([]*Queue(nil), w.m.Order...)
@@ -48,7 +48,7 @@ func TestDowntimeWalk(t *testing.T) {
 			state := w.m.AppendTo(nil)
 			require.True(t, res.Answer.Code == got.Answer.Code && bytes.Equal(state, restored.AppendTo(nil)), "seed %d, ref %d", seed, ref)
 			var err error
-			restored, err = DecodeMachine(state, func(engine.Ref) {})
+			restored, err = DecodeMachine(state, func(logapi.Ref) {})
 			require.NoError(t, err)
 			for _, e := range out {
 				if e.Kind == EffectForward {

@@ -4,6 +4,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
@@ -11,7 +12,7 @@ import (
 )
 
 // change carries out the CmdChange at ref. The queue's timers that are due fire first.
-func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
+func (m *Machine) change(ref logapi.Ref, size int, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	c := model.DecodeChange(r)
 	var edited incoming
 	switch {
@@ -77,7 +78,7 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 }
 
 // replay removes the ready or delayed message at p from q, and enqueues the message of the command at ref in its place.
-func (m *Machine) replay(q *Queue, p model.Position, ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
+func (m *Machine) replay(q *Queue, p model.Position, ref logapi.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
 	// The message leaves q first. If q is also the target, it must not be delivered from its old place.
 	e := q.takeOut(p)
 	var overhead uint32 // it would make the other messages of q look smaller

@@ -1,7 +1,7 @@
 package machine
 
 import (
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -71,7 +71,7 @@ type Effect struct {
 	Consumer   model.ConsumerID
 	Tag        uint64
 	Seq        uint64
-	Ref        engine.Ref
+	Ref        logapi.Ref
 	Size       uint32
 	Deliveries uint32
 	Failures   uint32

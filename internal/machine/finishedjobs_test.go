@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -188,8 +188,8 @@ func TestJobStateInADamagedSnapshot(t *testing.T) {
 		for _, b := range []byte{0, 1, 0x7f} {
 			damaged := bytes.Clone(whole)
 			damaged[i] = b
-			if m, err := DecodeMachine(damaged, func(engine.Ref) {}); err == nil {
-				_, err = DecodeMachine(m.AppendTo(nil), func(engine.Ref) {})
+			if m, err := DecodeMachine(damaged, func(logapi.Ref) {}); err == nil {
+				_, err = DecodeMachine(m.AppendTo(nil), func(logapi.Ref) {})
 				require.NoError(t, err, "byte %d is %d", i, b)
 			}
 		}
@@ -225,7 +225,7 @@ func TestJobStateSurvivesSplitAndMerge(t *testing.T) {
 	var metadata *Machine
 	var groups []*Machine
 	for _, p := range s.m.Split(s.now, topology.Grouping{MaxGroups: 3}) {
-		m, err := DecodeMachine(p.View(func(ref engine.Ref) engine.Ref { return ref }).AppendTo(nil), func(engine.Ref) {})
+		m, err := DecodeMachine(p.View(func(ref logapi.Ref) logapi.Ref { return ref }).AppendTo(nil), func(logapi.Ref) {})
 		require.NoError(t, err)
 		m.Check()
 		if m.Role == RoleMetadata {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -278,12 +279,12 @@ func TestCorruptSnapshotOfFlows(t *testing.T) {
 		state := g.m.AppendTo(nil)
 		require.Greater(t, len(state), plain/2)
 		for i := range state {
-			_, err := DecodeMachine(state[:i], func(engine.Ref) {})
+			_, err := DecodeMachine(state[:i], func(logapi.Ref) {})
 			require.Error(t, err)
 			changed := append([]byte(nil), state...)
 			changed[i] ^= 1
-			if m, err := DecodeMachine(changed, func(engine.Ref) {}); err == nil {
-				_, err = DecodeMachine(m.AppendTo(nil), func(engine.Ref) {})
+			if m, err := DecodeMachine(changed, func(logapi.Ref) {}); err == nil {
+				_, err = DecodeMachine(m.AppendTo(nil), func(logapi.Ref) {})
 				require.NoError(t, err, "byte %d", i)
 			}
 		}
@@ -302,7 +303,7 @@ func TestRepairOfFlows(t *testing.T) {
 		if ref == begin {
 			s.BeginGap()
 		} else {
-			s.Apply(uint64(ref), engine.Ref(ref), w.log[ref], nil)
+			s.Apply(uint64(ref), logapi.Ref(ref), w.log[ref], nil)
 		}
 	}
 	require.Equal(t, 1, s.Parked)
@@ -312,7 +313,7 @@ func TestRepairOfFlows(t *testing.T) {
 			return engine.ErrStorage
 		}
 		return nil
-	}, func(queue string, _ *model.Item) { lost = append(lost, queue) }, func(engine.Ref) {})
+	}, func(queue string, _ *model.Item) { lost = append(lost, queue) }, func(logapi.Ref) {})
 	require.Equal(t, []string{"q"}, lost)
 
 	w.adopt([]uint64{1}, [][]byte{s.M.AppendTo(nil)})
@@ -358,7 +359,7 @@ func TestGoldenFlows(t *testing.T) {
 	commands, rest := lines[:len(lines)-states], lines[len(lines)-states:]
 	w, m := newFlowWorld(t), NewMachine(RoleAll, topology.New(topology.Limits{}))
 	for i, cmd := range commands {
-		m.Apply(engine.Ref(i+1), cmd, nil)
+		m.Apply(logapi.Ref(i+1), cmd, nil)
 	}
 	w.log = append(w.log[:1], commands...)
 	w.adopt([]uint64{1}, rest[:1])

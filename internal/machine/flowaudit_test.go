@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -26,7 +26,7 @@ func (w *flowWorld) lose(id model.QueueID, unseen func()) {
 	g := w.groupOf(id)
 	state, kept := g.m.AppendTo(nil), maps.Clone(w.kept)
 	unseen()
-	survivor, err := DecodeMachine(state, func(engine.Ref) {})
+	survivor, err := DecodeMachine(state, func(logapi.Ref) {})
 	require.NoError(w.t, err)
 	survivor.step = g.m.step
 	g.m = survivor

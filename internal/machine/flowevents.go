@@ -3,8 +3,8 @@ package machine
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -16,7 +16,7 @@ func (m *Machine) drainOutbox(q *Queue, o *flowgraph.Outbox, out []Effect) (did 
 	if !o.CanDrain() {
 		return 0, out
 	}
-	free := func(ref engine.Ref) { out = append(out, Effect{Kind: EffectFree, Ref: ref}) }
+	free := func(ref logapi.Ref) { out = append(out, Effect{Kind: EffectFree, Ref: ref}) }
 	if o.To() != q.Def.ID && (m.Role != RoleAll || m.isTransient(o.To())) {
 		did, frozen := q.flows.Drain(q.now, o, false, nil, free)
 		if frozen {
@@ -129,13 +129,13 @@ func (q *Queue) EventBatch(to model.QueueID) (EventBatch, bool) { return q.flows
 
 // batchDelivered drops a batch that its destination has stored. q may be nil.
 func (q *Queue) batchDelivered(number uint64, out []Effect) []Effect {
-	if q != nil && q.flows.Delivered(number, func(ref engine.Ref) { out = append(out, Effect{Kind: EffectFree, Ref: ref}) }) {
+	if q != nil && q.flows.Delivered(number, func(ref logapi.Ref) { out = append(out, Effect{Kind: EffectFree, Ref: ref}) }) {
 		q.listFlows()
 	}
 	return out
 }
 
-func (m *Machine) takeEventBatch(ref engine.Ref, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
+func (m *Machine) takeEventBatch(ref logapi.Ref, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	c, events, steps := flowgraph.DecodeEventBatch(ref, r)
 	mustDecode(model.CmdEventBatch, r.Done())
 	q, s := m.queue(c.Queue), &m.receipts

@@ -1,7 +1,7 @@
 package machine
 
 import (
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/machine/journal"
 	"github.com/boursemq/bourse/internal/machine/ledger"
@@ -58,7 +58,7 @@ func (m *Machine) TracksJobs() bool {
 }
 
 // recoverFlow is Apply for a CmdFlowRecovery. r is behind the header.
-func (m *Machine) recoverFlow(r *wire.Reader) engine.Answer {
+func (m *Machine) recoverFlow(r *wire.Reader) logapi.Answer {
 	switch op := r.Byte(); op {
 	case model.RecoveryOpSync, model.RecoveryOpRetry, model.RecoveryOpSkip, model.RecoveryOpSkipRetrying:
 		return m.resumeFlow(op, r)
@@ -91,10 +91,10 @@ func (m *Machine) recoverFlow(r *wire.Reader) engine.Answer {
 	default:
 		mustDecode(model.CmdFlowRecovery, wire.ErrMalformed)
 	}
-	return engine.Answer{}
+	return logapi.Answer{}
 }
 
-func (m *Machine) resumeFlow(op byte, r *wire.Reader) engine.Answer {
+func (m *Machine) resumeFlow(op byte, r *wire.Reader) logapi.Answer {
 	key, step := model.DecodeIDKey(r), ""
 	skips := op == model.RecoveryOpSkip || op == model.RecoveryOpSkipRetrying
 	if skips {
@@ -108,16 +108,16 @@ func (m *Machine) resumeFlow(op byte, r *wire.Reader) engine.Answer {
 	var err error
 	switch g := m.graph(); {
 	case g == nil || op == model.RecoveryOpSync && !g.Sync(m.Now, key):
-		return engine.Answer{Code: AnswerAbsent}
+		return logapi.Answer{Code: AnswerAbsent}
 	case op == model.RecoveryOpRetry:
 		err = g.Retry(m.Now, key)
 	case skips:
 		err = g.Skip(m.Now, key, step, in)
 	}
 	if err != nil {
-		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}
+		return logapi.Answer{Code: AnswerError, Data: appendError(nil, err)}
 	}
-	return engine.Answer{}
+	return logapi.Answer{}
 }
 
 // This code has the steps that are cancelled in their queue: what is known of their effect, their handlers, and their saved jobs.
@@ -288,7 +288,7 @@ func (q *Queue) StepPlace(flow, step string, now model.Instant) model.StepPlace 
 }
 
 // signalStep carries out a StepSignal. A machine with the flows looks the place up again, since Repair may have renumbered the jobs.
-func (m *Machine) signalStep(c *StepSignal) engine.Answer {
+func (m *Machine) signalStep(c *StepSignal) logapi.Answer {
 	g, place := m.graph(), c.Place
 	if g != nil {
 		place = g.Place(c.Flow, c.Step, m.Now)
@@ -306,19 +306,19 @@ func (m *Machine) signalStep(c *StepSignal) engine.Answer {
 			return answer
 		}
 	}
-	return engine.Answer{Code: AnswerAbsent}
+	return logapi.Answer{Code: AnswerAbsent}
 }
 
 // withSignal applies the rules of Queue.signal to a journal that may be "". timeout is when its pending wait ends, and size is that
 // of the message.
-func (m *Machine) withSignal(j model.Journal, timeout model.Instant, size int, c *StepSignal) (model.Journal, engine.Answer) {
+func (m *Machine) withSignal(j model.Journal, timeout model.Instant, size int, c *StepSignal) (model.Journal, logapi.Answer) {
 	at := m.Now + m.Offset
 	fate, had := j.FateOf(c.Name, c.Value)
 	switch {
 	case fate == model.SignalRepeated && had.Kind.Awaits() && m.rules.reportsRepeatedSignals():
-		return j, engine.Answer{Code: AnswerRepeated}
+		return j, logapi.Answer{Code: AnswerRepeated}
 	case fate == model.SignalKept && c.NoRoom:
-		return j, engine.Answer{Code: AnswerFull}
+		return j, logapi.Answer{Code: AnswerFull}
 	case fate == model.SignalKept:
 		if err := j.CheckSignalRoom(len(c.Name)+len(c.Value), m.rules.journalLimits(size)); err != nil {
 			return j, errorAnswer(err)
@@ -339,11 +339,11 @@ func (m *Machine) withSignal(j model.Journal, timeout model.Instant, size int, c
 
 // recordSaved carries out a CmdRecord whose delivery has ended. If its flow has just saved the job, a finished step is still recorded.
 // The retry waits for that handler, so it does not repeat the step.
-func (q *Queue) recordSaved(c *Record) engine.Answer {
+func (q *Queue) recordSaved(c *Record) logapi.Answer {
 	number := q.flows.HandledNumber(c.Consumer, c.Tag)
 	j, _, ok := q.flows.SavedJournal(number)
 	if !ok || c.Kind != model.EntryStep {
-		return engine.Answer{Code: AnswerStale}
+		return logapi.Answer{Code: AnswerStale}
 	}
 	if j == "" {
 		j = model.NewJournal(c.Job.Origin)
@@ -364,7 +364,7 @@ func (q *Queue) viewStepJournals() func(*sectionWriter) {
 	return func(w *sectionWriter) { write(w.buf, w.room) }
 }
 
-func (*Machine) decodeStepJournals(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
+func (*Machine) decodeStepJournals(q *Queue, r *wire.Reader, _ func(logapi.Ref)) {
 	if !q.flows.Extended() {
 		r.Fail()
 		return

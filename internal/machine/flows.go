@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -138,7 +138,7 @@ func AppendFlowLose(dst []byte, at model.Instant, queue model.QueueID) []byte {
 }
 
 // applyFlow is Apply for the commands of flows. r is behind the header.
-func (m *Machine) applyFlow(kind model.CommandKind, ref engine.Ref, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
+func (m *Machine) applyFlow(kind model.CommandKind, ref logapi.Ref, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	if kind == model.CmdEventBatch {
 		return m.takeEventBatch(ref, r, out)
 	}
@@ -203,7 +203,7 @@ func (m *Machine) addSteps(a *flowgraph.Addition, messages []flowgraph.StepMessa
 		return res, out
 	}
 	if seals := home.sealsAgainst(messages); len(seals) > 0 {
-		res.Answer = engine.Answer{Code: AnswerTargetGone, Data: appendSeals(nil, seals...)}
+		res.Answer = logapi.Answer{Code: AnswerTargetGone, Data: appendSeals(nil, seals...)}
 		return res, out
 	}
 	home.flowState().MakeGraph()
@@ -213,7 +213,7 @@ func (m *Machine) addSteps(a *flowgraph.Addition, messages []flowgraph.StepMessa
 	case errors.Is(err, flowgraph.ErrStale):
 		res.Answer.Code = AnswerStale
 	case err != nil:
-		res.Answer = engine.Answer{Code: AnswerError, Data: appendError(nil, err)}
+		res.Answer = logapi.Answer{Code: AnswerError, Data: appendError(nil, err)}
 	}
 	res.Kept = added
 	return res, out
@@ -285,7 +285,7 @@ const maxActivitySlots = 1 << 16
 
 // StepActivities returns the state in q of each named step of one run of a flow. newest is the latest command that has stored one of the
 // messages. The cost depends on the number of steps, and not on the size of the flow or the queue.
-func (q *Queue) StepActivities(flow string, run int64, steps []string, now model.Instant) (all []model.StepActivity, newest engine.Ref) {
+func (q *Queue) StepActivities(flow string, run int64, steps []string, now model.Instant) (all []model.StepActivity, newest logapi.Ref) {
 	ofQueue := model.StepActivity{Paused: q.Paused(), NoConsumer: q.consumers.Subscribed() == 0}
 	limited := !q.Paused() && q.Deliverable(now) == 0
 	limitedUntil := cmp.Or(q.RateLimitedUntil(now), q.GroupsOpen())
@@ -400,7 +400,7 @@ func (q *Queue) hasMeasuredSteps() (found bool) {
 }
 
 // stepRefs yields the refs of the messages of the steps that are not in their queues yet, or are kept for a retry.
-func (q *Queue) stepRefs(yield func(engine.Ref)) {
+func (q *Queue) stepRefs(yield func(logapi.Ref)) {
 	q.flows.EachMessage(q.Def.ID, func(m *flowgraph.StepMessage) {
 		if m.Ref != 0 {
 			yield(m.Ref)
@@ -413,13 +413,13 @@ func (q *Queue) viewFlows() func(*sectionWriter) {
 	return func(w *sectionWriter) { write(w.buf, w.room, w.moved) }
 }
 
-func (m *Machine) decodeFlows(q *Queue, r *wire.Reader, keep func(engine.Ref)) {
+func (m *Machine) decodeFlows(q *Queue, r *wire.Reader, keep func(logapi.Ref)) {
 	s := m.queue(q.Def.ID).flowState()
 	q.listFlows()
 	s.Decode(r, q.Def.ID, q.NextSeq, false, keep)
 }
 
-func (m *Machine) decodeExtendedFlows(q *Queue, r *wire.Reader, keep func(engine.Ref)) {
+func (m *Machine) decodeExtendedFlows(q *Queue, r *wire.Reader, keep func(logapi.Ref)) {
 	if q.flows != nil {
 		r.Fail()
 		return

@@ -4,6 +4,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
@@ -77,14 +78,14 @@ type flowSeal topology.Seal
 
 var newFlowSeals = btree.Maker(func(a, b flowSeal) bool { return b.Queue < a.Queue }, nil)
 
-func (m *Machine) sealFlows(seals []topology.Seal) engine.Answer {
+func (m *Machine) sealFlows(seals []topology.Seal) logapi.Answer {
 	home := m.queue(model.ParkingID)
 	if home == nil {
-		return engine.Answer{Code: AnswerGone}
+		return logapi.Answer{Code: AnswerGone}
 	}
 	for _, s := range seals {
 		if home.flows.Awaits(s.Queue) {
-			return engine.Answer{Code: AnswerNumber + uint64(s.Queue)}
+			return logapi.Answer{Code: AnswerNumber + uint64(s.Queue)}
 		}
 	}
 	trees.Make(&home.flowSeals, newFlowSeals)
@@ -93,7 +94,7 @@ func (m *Machine) sealFlows(seals []topology.Seal) engine.Answer {
 			btree.ReplaceOrInsert(home.flowSeals, flowSeal(s))
 		}
 	}
-	return engine.Answer{Code: AnswerOK}
+	return logapi.Answer{Code: AnswerOK}
 }
 
 func (m *Machine) unsealFlows(seals []topology.Seal) {
@@ -129,7 +130,7 @@ func (q *Queue) viewFlowSeals() func(*sectionWriter) {
 	return func(w *sectionWriter) { *w.buf = appendSeals(*w.buf, seals...) }
 }
 
-func (*Machine) decodeFlowSeals(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
+func (*Machine) decodeFlowSeals(q *Queue, r *wire.Reader, _ func(logapi.Ref)) {
 	q.flowSeals = newFlowSeals()
 	for _, s := range decodeSeals(r) {
 		if last, some := btree.Max(q.flowSeals); some && last.Queue >= s.Queue {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
@@ -19,7 +20,7 @@ import (
 // exact times, limits and single races. The methods of recoverySim add the same to TestFlowRecoverySimulation.
 
 // signalStep gives the signal name to a step where its flow has it, without waiting for events on their way.
-func (w *flowWorld) signalStep(flow, step, name, value string) engine.Answer {
+func (w *flowWorld) signalStep(flow, step, name, value string) logapi.Answer {
 	c := StepSignal{Flow: flow, Step: step, Name: name, Value: value, Place: w.queue(model.ParkingID).StepPlace(flow, step, w.now)}
 	switch queue := c.Place.Queue; {
 	case c.Place.Kind == model.PlaceHeld:
@@ -31,7 +32,7 @@ func (w *flowWorld) signalStep(flow, step, name, value string) engine.Answer {
 		key := model.KeyOf([]byte(model.StepID(flow, step)))
 		return w.at(queue, Signal{Queue: queue, Key: key, Name: name, Value: value}.AppendTo(nil, w.now))
 	}
-	return engine.Answer{Code: AnswerAbsent}
+	return logapi.Answer{Code: AnswerAbsent}
 }
 
 func (w *flowWorld) record(e Effect, write model.JournalWrite) uint64 {

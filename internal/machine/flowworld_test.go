@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
@@ -23,7 +24,7 @@ type flowWorld struct {
 	now      model.Instant
 	groups   []*flowGroup // the first has the topology
 	log      [][]byte     // by ref, of which only the bits in refMask count
-	kept     map[engine.Ref]int
+	kept     map[logapi.Ref]int
 	names    map[string]model.QueueID
 	held     []Effect // deliveries that nobody has settled
 	dying    []Effect
@@ -42,7 +43,7 @@ type flowGroup struct {
 const refMask = 1<<24 - 1
 
 func newFlowWorld(t testing.TB, queues ...model.Settings) *flowWorld {
-	w := &flowWorld{t: t, now: model.Instant(time.Hour), log: [][]byte{nil}, kept: map[engine.Ref]int{}, names: map[string]model.QueueID{}}
+	w := &flowWorld{t: t, now: model.Instant(time.Hour), log: [][]byte{nil}, kept: map[logapi.Ref]int{}, names: map[string]model.QueueID{}}
 	w.groups = []*flowGroup{{number: 1, m: NewMachine(RoleAll, topology.New(topology.Limits{}))}}
 	w.apply(w.groups[0], RulesLatest.AppendTo(nil, 0))
 	w.apply(w.groups[0], AppendOpen(nil, w.now, false))
@@ -67,12 +68,12 @@ func (w *flowWorld) groupOf(id model.QueueID) *flowGroup {
 
 func (w *flowWorld) queue(id model.QueueID) *Queue { return w.groupOf(id).m.Queues[id] }
 
-func (w *flowWorld) at(id model.QueueID, cmd []byte) engine.Answer {
+func (w *flowWorld) at(id model.QueueID, cmd []byte) logapi.Answer {
 	return w.apply(w.groupOf(id), cmd)
 }
 
-func (w *flowWorld) apply(g *flowGroup, cmd []byte) engine.Answer {
-	ref := engine.Ref(len(w.log))
+func (w *flowWorld) apply(g *flowGroup, cmd []byte) logapi.Answer {
+	ref := logapi.Ref(len(w.log))
 	w.log = append(w.log, cmd)
 	g.index++
 	res, out := g.m.Apply(ref, cmd, nil)
@@ -99,7 +100,7 @@ func (w *flowWorld) apply(g *flowGroup, cmd []byte) engine.Answer {
 	return res.Answer
 }
 
-func (w *flowWorld) read(ref engine.Ref, part uint8) (m model.Message, deaths []model.Death) {
+func (w *flowWorld) read(ref logapi.Ref, part uint8) (m model.Message, deaths []model.Death) {
 	var e model.Envelope
 	cmd := slices.Clone(w.log[ref&refMask])
 	if part == 0 {
@@ -243,7 +244,7 @@ func (w *flowWorld) runTasks() (did bool) {
 	return did
 }
 
-func (w *flowWorld) enqueue(id model.QueueID, m *model.Message, deaths []model.Death) engine.Answer {
+func (w *flowWorld) enqueue(id model.QueueID, m *model.Message, deaths []model.Death) logapi.Answer {
 	return w.at(id, model.AppendMessage(model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, w.now), []model.QueueID{id}), m,
 		model.MessageID{}, deaths))
 }
@@ -349,7 +350,7 @@ func (w *flowWorld) adopt(numbers []uint64, states [][]byte) {
 	w.dying = nil
 	clear(w.kept)
 	for i, state := range states {
-		m, err := DecodeMachine(state, func(ref engine.Ref) { w.kept[ref]++ })
+		m, err := DecodeMachine(state, func(ref logapi.Ref) { w.kept[ref]++ })
 		require.NoError(w.t, err)
 		m.step = step
 		w.groups = append(w.groups, &flowGroup{number: numbers[i], index: 1, m: m})
@@ -357,13 +358,13 @@ func (w *flowWorld) adopt(numbers []uint64, states [][]byte) {
 	}
 }
 
-func movedRef(ref engine.Ref) engine.Ref { return ref + refMask + 1 }
+func movedRef(ref logapi.Ref) logapi.Ref { return ref + refMask + 1 }
 
 // split imports the single process into a cluster.
 func (w *flowWorld) split(groups int) {
 	var numbers []uint64
 	var states [][]byte
-	var listed []engine.Ref
+	var listed []logapi.Ref
 	for _, p := range w.groups[0].m.Split(w.now, topology.Grouping{MaxGroups: groups}) {
 		numbers, states, listed = append(numbers, p.Group), append(states, p.View(movedRef).AppendTo(nil)), append(listed, p.Refs()...)
 	}
@@ -379,17 +380,17 @@ func (w *flowWorld) merge() {
 	}
 	x, err := Merge(w.groups[0].m, others)
 	require.NoError(w.t, err)
-	var listed []engine.Ref
+	var listed []logapi.Ref
 	for _, q := range x.Order {
-		q.Refs(func(ref engine.Ref) { listed = append(listed, ref) })
+		q.Refs(func(ref logapi.Ref) { listed = append(listed, ref) })
 	}
-	moved := x.RelocatedView(func(_ model.QueueID, ref engine.Ref) engine.Ref { return movedRef(ref) })
+	moved := x.RelocatedView(func(_ model.QueueID, ref logapi.Ref) logapi.Ref { return movedRef(ref) })
 	w.adopt([]uint64{1}, [][]byte{moved.AppendTo(nil)})
 	w.requireKept(listed)
 }
 
 // requireKept checks that the records which were copied to the new log are those that the machines refer to.
-func (w *flowWorld) requireKept(copied []engine.Ref) {
+func (w *flowWorld) requireKept(copied []logapi.Ref) {
 	for i := range copied {
 		copied[i] = movedRef(copied[i])
 	}
@@ -437,6 +438,6 @@ func (w *flowWorld) requireForgotten() {
 			require.Zero(w.t, q.Unsent())
 		}
 	}
-	maps.DeleteFunc(w.kept, func(_ engine.Ref, n int) bool { return n == 0 })
+	maps.DeleteFunc(w.kept, func(_ logapi.Ref, n int) bool { return n == 0 })
 	require.Empty(w.t, w.kept, "records are never freed")
 }

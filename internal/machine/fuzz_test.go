@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/topology"
@@ -30,8 +31,8 @@ type interpreter struct {
 	in         []byte
 	now        model.Instant
 	m          *Machine
-	ref        engine.Ref
-	held       map[engine.Ref]int
+	ref        logapi.Ref
+	held       map[logapi.Ref]int
 	deliveries []model.Settle
 	dying      []Effect
 	out        []Effect
@@ -258,7 +259,7 @@ func (p *interpreter) answerSchedule() []byte {
 func (p *interpreter) run(t require.TestingT) (log [][]byte) {
 	p.m = NewMachine(RoleAll, topology.New(topology.Limits{}))
 	p.now = model.Instant(1000 * time.Hour) // so that no correction sets the wall clock to before 1970
-	p.held = map[engine.Ref]int{}
+	p.held = map[logapi.Ref]int{}
 	apply := func(cmd []byte) {
 		p.ref++
 		log = append(log, cmd)
@@ -329,15 +330,15 @@ func FuzzMachine(f *testing.F) {
 		log := p.run(t)
 		// The state is what a snapshot says and what the log gives once more, and refers to what is held.
 		want := p.m.AppendTo(nil)
-		kept := map[engine.Ref]int{}
-		m, err := DecodeMachine(want, func(ref engine.Ref) { kept[ref]++ })
+		kept := map[logapi.Ref]int{}
+		m, err := DecodeMachine(want, func(ref logapi.Ref) { kept[ref]++ })
 		require.NoError(t, err)
 		m.Check()
 		require.Equal(t, p.held, kept)
 		require.True(t, bytes.Equal(want, m.AppendTo(nil)))
 		again := NewMachine(RoleAll, topology.New(topology.Limits{}))
 		for i, cmd := range log {
-			again.Apply(engine.Ref(i+1), cmd, nil)
+			again.Apply(logapi.Ref(i+1), cmd, nil)
 		}
 		require.True(t, bytes.Equal(want, again.AppendTo(nil)), "the log gives another state")
 	})
@@ -358,7 +359,7 @@ func FuzzSnapshot(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in []byte) {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		m, err := DecodeMachine(in, func(engine.Ref) {})
+		m, err := DecodeMachine(in, func(logapi.Ref) {})
 		runtime.ReadMemStats(&after)
 		// A level that is not empty costs a block, and a queue its levels: some thousand bytes for a few of input.
 		if got := after.TotalAlloc - before.TotalAlloc; got > 1<<20+8192*uint64(len(in)) {
@@ -371,7 +372,7 @@ func FuzzSnapshot(f *testing.F) {
 		if !bytes.Equal(in, out) {
 			// Only a number that was written with more bytes than it needs comes out in another way.
 			require.Less(t, len(out), len(in), "a snapshot came back otherwise")
-			again, err := DecodeMachine(out, func(engine.Ref) {})
+			again, err := DecodeMachine(out, func(logapi.Ref) {})
 			require.NoError(t, err)
 			require.True(t, bytes.Equal(out, again.AppendTo(nil)))
 		}

@@ -16,16 +16,16 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // goldenStep is a command between two snapshots. All three are in hex.
 type goldenStep struct {
 	Name                   string
 	Before, Command, After string
-	Ref                    engine.Ref // of the command
+	Ref                    logapi.Ref // of the command
 	Answer                 uint64
-	Refs                   []engine.Ref // what After keeps in the log, sorted
+	Refs                   []logapi.Ref // what After keeps in the log, sorted
 	// Queues is what After holds, without zero values. It finds a mistake that the reader and the writer share.
 	Queues json.RawMessage
 }
@@ -58,10 +58,10 @@ func replayGoldenSteps(t *testing.T, file string) {
 	}
 }
 
-func readGoldenSnapshot(t *testing.T, text string) (m *Machine, refs []engine.Ref) {
+func readGoldenSnapshot(t *testing.T, text string) (m *Machine, refs []logapi.Ref) {
 	snapshot, err := hex.DecodeString(text)
 	require.NoError(t, err)
-	m, err = DecodeMachine(snapshot, func(ref engine.Ref) { refs = append(refs, ref) })
+	m, err = DecodeMachine(snapshot, func(ref logapi.Ref) { refs = append(refs, ref) })
 	require.NoError(t, err)
 	m.Check()
 	require.Equal(t, text, hex.EncodeToString(m.AppendTo(nil)), "the snapshot is written differently")

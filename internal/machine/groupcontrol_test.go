@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
@@ -166,7 +166,7 @@ func TestFormatOfGroupControls(t *testing.T) {
 	require.Equal(t, byte(controlsLayout), paused[layout], "an earlier release must refuse it, and not find it corrupt")
 	require.Equal(t, "0a"+"01"+"0167"+"01"+"00"+"000000"+"00", hex.EncodeToString(paused[len(paused)-10:]))
 	paused[layout] = byte(durableLayout)
-	_, err := DecodeMachine(paused, func(engine.Ref) {})
+	_, err := DecodeMachine(paused, func(logapi.Ref) {})
 	require.Error(t, err)
 	s.resumeGroup("g")
 	require.Equal(t, plain, s.m.AppendTo(nil), "nothing is left that an earlier release cannot read")
@@ -184,7 +184,7 @@ func TestControlsBehindAGap(t *testing.T) {
 	s, seq := NewSalvager(), uint64(0)
 	apply := func(cmd []byte) {
 		seq++
-		s.Apply(seq, engine.Ref(seq), cmd, nil)
+		s.Apply(seq, logapi.Ref(seq), cmd, nil)
 	}
 	declare := func(name string) {
 		apply(AppendDeclare(nil, 1, 0, topology.Limits{}, []model.Declaration{model.Settings{Name: name}}))

@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -82,7 +82,7 @@ func TestOldestOfAGroup(t *testing.T) {
 	require.Equal(t, want, s.q.GroupStats("g", s.now), "the job in a backoff counts")
 	require.Equal(t, model.GroupStats{ID: "f"}, s.q.GroupStats("f", s.now))
 
-	m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+	m, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 	require.NoError(t, err)
 	require.Equal(t, []model.GroupStats{want}, m.Queues[s.q.Def.ID].LargestGroups(10, s.now))
 }

@@ -6,8 +6,8 @@ import (
 	"math"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/history"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/machine/status"
@@ -105,7 +105,7 @@ func (q *Queue) leaveRecord(e *Entry) {
 		return
 	}
 	number := q.number(*e)
-	q.records.SetAttempts(number, q.records.AttemptsOf(number).Moved(func(ref engine.Ref) engine.Ref {
+	q.records.SetAttempts(number, q.records.AttemptsOf(number).Moved(func(ref logapi.Ref) logapi.Ref {
 		if ref != e.Ref {
 			return ref
 		}
@@ -255,12 +255,12 @@ func (q *Queue) HistorySize() (finished, attempts int64) {
 }
 
 // HistoryRefs yields, for each job with a history, the command that would erase it, and its references. The iterator needs no lock.
-func (q *Queue) HistoryRefs() iter.Seq2[HistoryChange, []engine.Ref] {
+func (q *Queue) HistoryRefs() iter.Seq2[HistoryChange, []logapi.Ref] {
 	id, attempts := q.Def.ID, q.records.Attempts()
 	blocks, _ := q.archive.finished.Newest(math.MaxInt, func(model.Instant, uint64) bool { return true })
-	return func(yield func(HistoryChange, []engine.Ref) bool) {
+	return func(yield func(HistoryChange, []logapi.Ref) bool) {
 		for number, x := range attempts.All {
-			var refs []engine.Ref
+			var refs []logapi.Ref
 			x.Spans(func(span model.Span) { refs = append(refs, span.Ref) })
 			if !yield(HistoryChange{Queue: id, Op: EraseJob, Number: number}, refs) {
 				return

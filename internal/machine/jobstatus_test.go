@@ -11,8 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
@@ -57,7 +57,7 @@ const refusedID = "refused"
 // seenByID returns the newest message with each id, and its place if it is ready. ids keeps the id with which each has come, by queue and
 // number: a walk edits that too, which no broker does.
 func seenByID(
-	t *testing.T, q *Queue, log map[engine.Ref][]byte, ids map[[2]uint64]string,
+	t *testing.T, q *Queue, log map[logapi.Ref][]byte, ids map[[2]uint64]string,
 ) (items map[string]model.Item, places map[string]int) {
 	items = map[string]model.Item{}
 	places = map[string]int{}
@@ -106,12 +106,12 @@ func TestMachineStatusOnRandomWalks(t *testing.T) {
 			*m = NewMachine(RoleAll, topology.New(topology.Limits{}))
 		}
 		rng := rand.New(rand.NewPCG(seed, 2))
-		log, ids := map[engine.Ref][]byte{}, map[[2]uint64]string{}
+		log, ids := map[logapi.Ref][]byte{}, map[[2]uint64]string{}
 		for i, l := range w.log {
 			at := fmt.Sprintf("seed %d, command %d, %s", seed, i, describeCommand(l.cmd))
 			if rng.IntN(60) == 0 {
 				var err error
-				second, err = DecodeMachine(second.AppendTo(nil), func(engine.Ref) {})
+				second, err = DecodeMachine(second.AppendTo(nil), func(logapi.Ref) {})
 				require.NoError(t, err, at)
 			}
 			second.step = 1
@@ -248,7 +248,7 @@ func TestMachineStatusOfEachEnd(t *testing.T) {
 				c.want.At = s.now
 			}
 			require.Equal(t, c.want, s.status("a"))
-			m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+			m, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 			require.NoError(t, err)
 			s.m = m
 			s.q = m.Order[1]
@@ -358,7 +358,7 @@ func TestSnapshotOfStatusCorrupt(t *testing.T) {
 		s.finish("a", "")
 		s.send(model.Message{})
 		corrupt(s.q.status)
-		_, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+		_, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 		require.ErrorIs(t, err, wire.ErrMalformed, name)
 	}
 }

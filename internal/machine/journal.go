@@ -1,9 +1,9 @@
 package machine
 
 import (
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/journal"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
@@ -201,7 +201,7 @@ func (q *Queue) viewDurable() func(*sectionWriter) {
 	return func(w *sectionWriter) { *w.buf = wire.AppendBool(*w.buf, durable) }
 }
 
-func (*Machine) decodeDurable(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
+func (*Machine) decodeDurable(q *Queue, r *wire.Reader, _ func(logapi.Ref)) {
 	if s := q.makeJournals(); r.Bool() {
 		s.MarkDurable()
 	}
@@ -212,7 +212,7 @@ func (q *Queue) hasExtendedJournals() bool { return q.journals != nil && q.journ
 // viewExtendedJournals returns the section for journal.Table.extended, which has no content.
 func (*Queue) viewExtendedJournals() func(*sectionWriter) { return func(*sectionWriter) {} }
 
-func (*Machine) decodeExtendedJournals(q *Queue, _ *wire.Reader, _ func(engine.Ref)) {
+func (*Machine) decodeExtendedJournals(q *Queue, _ *wire.Reader, _ func(logapi.Ref)) {
 	q.makeJournals().MarkExtended()
 }
 

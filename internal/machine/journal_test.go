@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
@@ -86,7 +86,7 @@ func TestJournalsAreAlikeOnAllReplicas(t *testing.T) {
 			all[2].PreparePurge(4)
 			var answers [3]Applied
 			for j, m := range all {
-				answers[j], _ = m.Apply(engine.Ref(i+1), cmd, nil)
+				answers[j], _ = m.Apply(logapi.Ref(i+1), cmd, nil)
 				m.Check()
 				require.Equal(t, answers[0], answers[j], "run %d, command %d, machine %d", run, i, j)
 				if j > 0 && i%10 == 9 {
@@ -101,13 +101,13 @@ func TestJournalsAreAlikeOnAllReplicas(t *testing.T) {
 	require.Greater(t, suspended, 20, "hardly any job was suspended")
 }
 
-func (s *single) record(c model.Settle, w model.JournalWrite) engine.Answer {
+func (s *single) record(c model.Settle, w model.JournalWrite) logapi.Answer {
 	opened, _ := s.q.UnackedJournal(c.Consumer, c.Tag, c.Slot)
 	w.Job = opened.Job
 	return s.apply(Record{c.Queue, c.Consumer, c.Tag, c.Slot, w}.AppendTo(nil, s.now)).Answer
 }
 
-func (s *single) signal(id, name, value string) engine.Answer {
+func (s *single) signal(id, name, value string) logapi.Answer {
 	return s.apply(Signal{s.q.Def.ID, model.KeyOf([]byte(id)), name, value}.AppendTo(nil, s.now)).Answer
 }
 
@@ -234,9 +234,9 @@ func TestOnlyThePresentDeliveryContinues(t *testing.T) {
 	progress := model.Progress{Done: 3}
 	s.apply(SaveProgress{c.Queue, c.Consumer, c.Tag, c.Slot, progress.Encode()}.AppendTo(nil, s.now))
 	require.NotEmpty(t, s.status("job").Progress)
-	require.Equal(t, Applied{Answer: engine.Answer{Code: AnswerGone}}, begin(c.Queue+1))
+	require.Equal(t, Applied{Answer: logapi.Answer{Code: AnswerGone}}, begin(c.Queue+1))
 	require.Equal(t, 1, begin(c.Queue).Kept)
 	require.Empty(t, s.status("job").Progress)
-	require.Equal(t, Applied{Answer: engine.Answer{Code: AnswerStale}}, begin(c.Queue), "a repeat")
+	require.Equal(t, Applied{Answer: logapi.Answer{Code: AnswerStale}}, begin(c.Queue), "a repeat")
 	require.EqualValues(t, 1, s.status("job").Journal.Generation())
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/journal"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
@@ -90,30 +91,30 @@ func decodeSignal(r *wire.Reader) Signal {
 }
 
 // applyJournal is Apply for the commands of this file. r is behind the header.
-func (m *Machine) applyJournal(kind model.CommandKind, ref engine.Ref, r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) applyJournal(kind model.CommandKind, ref logapi.Ref, r *wire.Reader, out []Effect) (logapi.Answer, []Effect) {
 	var id model.QueueID
-	var apply func(q *Queue) engine.Answer
+	var apply func(q *Queue) logapi.Answer
 	//exhaustive:ignore
 	switch kind {
 	case model.CmdRecord:
 		c := decodeRecord(r)
 		id = c.Queue
-		apply = func(q *Queue) engine.Answer { return q.recordUnacked(&c) }
+		apply = func(q *Queue) logapi.Answer { return q.recordUnacked(&c) }
 	case model.CmdSignal:
 		c := decodeSignal(r)
 		id = c.Queue
-		apply = func(q *Queue) engine.Answer { return q.signal(&c) }
+		apply = func(q *Queue) logapi.Answer { return q.signal(&c) }
 	default:
 		id = model.QueueID(r.Uvarint())
-		apply = func(q *Queue) engine.Answer {
+		apply = func(q *Queue) logapi.Answer {
 			q.makeJournals().MarkDurable()
-			return engine.Answer{}
+			return logapi.Answer{}
 		}
 	}
 	mustDecode(kind, r.Done())
 	q := m.queue(id)
 	if q == nil {
-		return engine.Answer{Code: AnswerGone}, out
+		return logapi.Answer{Code: AnswerGone}, out
 	}
 	answer := apply(q)
 	if answer.Code == AnswerOK {
@@ -122,12 +123,12 @@ func (m *Machine) applyJournal(kind model.CommandKind, ref engine.Ref, r *wire.R
 	return answer, m.advance(q, out)
 }
 
-func errorAnswer(err error) engine.Answer {
-	return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}
+func errorAnswer(err error) logapi.Answer {
+	return logapi.Answer{Code: AnswerError, Data: appendError(nil, err)}
 }
 
 // recordUnacked carries out a CmdRecord. Only the present delivery may write, as in saveProgress.
-func (q *Queue) recordUnacked(c *Record) engine.Answer {
+func (q *Queue) recordUnacked(c *Record) logapi.Answer {
 	s := q.ledger.Find(c.Consumer, c.Tag, c.Slot)
 	if s == model.NoSlot {
 		return q.recordSaved(c)
@@ -147,11 +148,11 @@ func (q *Queue) recordUnacked(c *Record) engine.Answer {
 	return recordedAnswer(entry)
 }
 
-func recordedAnswer(entry model.JournalEntry) engine.Answer {
+func recordedAnswer(entry model.JournalEntry) logapi.Answer {
 	if value := entry.Payload(); len(value) > model.MaxValueBytes { // the handler has it already, or asks for it
 		entry = entry.WithPayload(model.HandleOf(value))
 	}
-	return engine.Answer{Code: AnswerOK, Data: append([]byte{byte(entry.Kind)}, entry.Value...)}
+	return logapi.Answer{Code: AnswerOK, Data: append([]byte{byte(entry.Kind)}, entry.Value...)}
 }
 
 // errNoSignals is why a job that Signal could not find must not wait for one.
@@ -203,21 +204,21 @@ func (q *Queue) suspend(e Entry, wait time.Duration) {
 }
 
 // signal carries out a CmdSignal.
-func (q *Queue) signal(c *Signal) engine.Answer {
+func (q *Queue) signal(c *Signal) logapi.Answer {
 	if q.status == nil {
-		return engine.Answer{Code: AnswerAbsent}
+		return logapi.Answer{Code: AnswerAbsent}
 	}
 	t, present := q.status.Newest(c.Key)
 	if !present {
 		if o, ok := q.status.OutcomeOf(c.Key); ok && o.Fate == model.FateDead {
-			return engine.Answer{Code: AnswerNotWaiting}
+			return logapi.Answer{Code: AnswerNotWaiting}
 		}
-		return engine.Answer{Code: AnswerAbsent}
+		return logapi.Answer{Code: AnswerAbsent}
 	}
 	p, e := q.locateTracked(t)
 	j := q.journalOrNew(&e)
 	if p.State == model.StateDying || j.Started() && !j.StartedHere { // the second is a dead letter in its dead-letter queue
-		return engine.Answer{Code: AnswerNotWaiting}
+		return logapi.Answer{Code: AnswerNotWaiting}
 	}
 	fate, had := j.FateOf(c.Name, c.Value)
 	if fate == model.SignalWakes && p.At <= q.now { // the timeout is over, although its tick is late
@@ -241,24 +242,24 @@ func (q *Queue) signal(c *Signal) engine.Answer {
 }
 
 // signalAnswer returns the answer to a signal with the results of Journal.FateOf.
-func signalAnswer(fate model.SignalFate, had model.JournalEntry) engine.Answer {
+func signalAnswer(fate model.SignalFate, had model.JournalEntry) logapi.Answer {
 	switch {
 	case fate == model.SignalConflicts:
-		return engine.Answer{Code: AnswerConflict, Data: []byte(had.Value)}
+		return logapi.Answer{Code: AnswerConflict, Data: []byte(had.Value)}
 	case fate == model.SignalTooLate:
-		return engine.Answer{Code: AnswerStale}
+		return logapi.Answer{Code: AnswerStale}
 	}
-	return engine.Answer{Code: AnswerOK}
+	return logapi.Answer{Code: AnswerOK}
 }
 
 // keepSignal adds a signal to the journal j of the message at p, which does not wait for it.
-func (q *Queue) keepSignal(p model.Position, j journal.Job, c *Signal, limits model.JournalLimits) engine.Answer {
+func (q *Queue) keepSignal(p model.Position, j journal.Job, c *Signal, limits model.JournalLimits) logapi.Answer {
 	if err := j.CheckSignalRoom(len(c.Name)+len(c.Value), limits); err != nil {
 		return errorAnswer(err)
 	}
 	j.Journal = j.With(model.JournalEntry{Kind: model.EntrySignal, Name: c.Name, Value: c.Value, At: q.wallTime()})
 	q.setJournalAt(p, j)
-	return engine.Answer{Code: AnswerOK}
+	return logapi.Answer{Code: AnswerOK}
 }
 
 // setJournalAt is setJournal for the message at p, which may be unacked.
@@ -272,20 +273,20 @@ func (q *Queue) setJournalAt(p model.Position, j journal.Job) {
 
 // promoteSuspended ends the sleep of the suspended message e at p. A wait for a signal is refused: its handler would take the timeout for
 // the real one, and might undo an order that is about to be approved.
-func (q *Queue) promoteSuspended(p model.Position, e *Entry) engine.Answer {
+func (q *Queue) promoteSuspended(p model.Position, e *Entry) logapi.Answer {
 	if pending, _ := q.journalOf(e).Pending(); pending.Kind.Awaits() {
 		return errorAnswer(errtext.Errorf("%w: the job waits for the signal %q; send that, or cancel the job",
 			engine.ErrPrecondition, pending.Signals()[0]))
 	}
 	q.resume(q.takeOut(p))
-	return engine.Answer{Code: AnswerOK}
+	return logapi.Answer{Code: AnswerOK}
 }
 
 // A job that begins anew stays the same message, as after an edit. So its status, its unique id and its flow do not notice, and no signal
 // can fall between its two journals.
 
 // decodeContinue reads the CmdContinue at ref, which has size bytes. r is behind the header.
-func decodeContinue(ref engine.Ref, size int, r wire.Reader) (c model.Continue, content incoming) {
+func decodeContinue(ref logapi.Ref, size int, r wire.Reader) (c model.Continue, content incoming) {
 	c = model.DecodeContinue(&r)
 	if r.Count(1) > 0 { // it has no targets
 		r.Fail()
@@ -296,7 +297,7 @@ func decodeContinue(ref engine.Ref, size int, r wire.Reader) (c model.Continue, 
 }
 
 // applyContinue carries out a CmdContinue. Only the present delivery may do that, as in saveProgress. No length limit refuses it.
-func (m *Machine) applyContinue(ref engine.Ref, size int, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
+func (m *Machine) applyContinue(ref logapi.Ref, size int, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	c, content := decodeContinue(ref, size, *r)
 	q := m.queue(c.Queue)
 	if q == nil {

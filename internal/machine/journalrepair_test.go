@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -17,21 +17,21 @@ func TestRepairKeepsStepsBehindAGap(t *testing.T) {
 		t.Run(before, func(t *testing.T) {
 			s := newSingle(t, model.Settings{})
 			id, salvager := s.q.Def.ID, &Salvager{M: s.m}
-			apply := func(cmd []byte) engine.Ref {
+			apply := func(cmd []byte) logapi.Ref {
 				s.ref++
 				salvager.Apply(uint64(s.ref), s.ref, cmd, nil)
 				return s.ref
 			}
-			publish := func(m model.Message) engine.Ref {
+			publish := func(m model.Message) logapi.Ref {
 				cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), []model.QueueID{id})
 				return apply(model.AppendMessage(cmd, &m, model.MessageID{}, nil))
 			}
-			commit := func(job engine.Ref, name string) {
+			commit := func(job logapi.Ref, name string) {
 				w := model.JournalWrite{Kind: model.EntryStep, Name: name, Value: "1", Job: model.JobRef{Ref: job, Origin: 7}}
 				apply(Record{Queue: id, Consumer: s.consumer(2), Tag: 9, JournalWrite: w}.AppendTo(nil, s.now))
 			}
 
-			var job engine.Ref
+			var job logapi.Ref
 			switch before {
 			case "ready":
 				job = publish(model.Message{})
@@ -78,15 +78,15 @@ func TestRepairKeepsAContinueBehindAGap(t *testing.T) {
 			s := newSingle(t, model.Settings{})
 			id, salvager := s.q.Def.ID, &Salvager{M: s.m}
 			s.m.SetRules(RulesLatest)
-			apply := func(cmd []byte) engine.Ref {
+			apply := func(cmd []byte) logapi.Ref {
 				s.ref++
 				salvager.Apply(uint64(s.ref), s.ref, cmd, nil)
 				return s.ref
 			}
-			withMessage := func(head []byte, targets ...model.QueueID) engine.Ref {
+			withMessage := func(head []byte, targets ...model.QueueID) logapi.Ref {
 				return apply(model.AppendMessage(model.AppendTargets(head, targets), &model.Message{ID: "job"}, model.MessageID{}, nil))
 			}
-			job := engine.Ref(1000)
+			job := logapi.Ref(1000)
 			if before != "absent" {
 				job = withMessage(model.AppendHeader(nil, model.CmdEnqueue, s.now), id)
 			}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
@@ -129,7 +129,7 @@ func TestReplicasWithWindowsAgree(t *testing.T) {
 			w.step()
 		}
 		random := rand.New(rand.NewPCG(seed, 0))
-		k := bookkeeper{t: t, m: NewMachine(RoleAll, topology.New(topology.Limits{})), held: map[engine.Ref]int{}}
+		k := bookkeeper{t: t, m: NewMachine(RoleAll, topology.New(topology.Limits{})), held: map[logapi.Ref]int{}}
 		for i, l := range w.log {
 			k.apply(0, RulesLatest.AppendTo(nil, 0))
 			k.apply(0, paceBy(1+seed%2))
@@ -163,7 +163,7 @@ func TestLookaheadFormat(t *testing.T) {
 	require.NoError(t, err)
 	command, err := hex.DecodeString("2a00a0b830460300000281808080100103")
 	require.NoError(t, err)
-	m, err := DecodeMachine(snapshot, func(engine.Ref) {})
+	m, err := DecodeMachine(snapshot, func(logapi.Ref) {})
 	require.NoError(t, err)
 	c := m.Order[1].consumers.All()[0]
 	require.Equal(t, []int32{1, 2, 2}, []int32{c.Prefetch(), c.Window(), c.Unacked()})

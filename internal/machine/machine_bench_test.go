@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -86,7 +86,7 @@ func BenchmarkSnapshot(b *testing.B) {
 	})
 	b.Run("read", func(b *testing.B) {
 		for b.Loop() {
-			if _, err := DecodeMachine(bytes, func(engine.Ref) {}); err != nil {
+			if _, err := DecodeMachine(bytes, func(logapi.Ref) {}); err != nil {
 				b.Fatal(err)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/topology"
@@ -23,7 +24,7 @@ type single struct {
 	m   *Machine
 	q   *Queue
 	now model.Instant
-	ref engine.Ref
+	ref logapi.Ref
 	out []Effect
 }
 

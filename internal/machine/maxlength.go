@@ -4,10 +4,10 @@ import (
 	"math"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -334,7 +334,7 @@ func AppendExceedingEnqueue(dst []byte, at model.Instant, turn uint64, first boo
 
 // blockedEnqueue retries a blocked publish to one queue. first marks the first of the publishes that are proposed together. If one of them
 // does not fit, the later ones must not overtake it.
-func (m *Machine) blockedEnqueue(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
+func (m *Machine) blockedEnqueue(ref logapi.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
 	turn, flags := r.Uvarint(), r.Byte()
 	if flags > blockedFirst|blockedExceeds || r.Count(1) != 1 {
 		r.Fail()
@@ -347,7 +347,7 @@ func (m *Machine) blockedEnqueue(ref engine.Ref, size int, r *wire.Reader, out [
 	}
 	q := m.queue(id)
 	if q == nil {
-		return Applied{Answer: engine.Answer{Code: AnswerGone}}, out
+		return Applied{Answer: logapi.Answer{Code: AnswerGone}}, out
 	}
 	out = m.advance(q, out)
 	no := Refusal{Queue: id, Why: RefusedWaits, Size: in.size, Turn: turn}
@@ -436,7 +436,7 @@ const (
 
 // refusedAnswer is the answer to a publish that some queues refused: how many queues accepted it, and for each other queue its id, reason,
 // size and turn. RefusedGroupFull has the message group too.
-func refusedAnswer(kept int, refused []Refusal) engine.Answer {
+func refusedAnswer(kept int, refused []Refusal) logapi.Answer {
 	data := wire.AppendUvarint(nil, uint64(kept))
 	data = wire.AppendUvarint(data, uint64(len(refused)))
 	for _, no := range refused {
@@ -448,7 +448,7 @@ func refusedAnswer(kept int, refused []Refusal) engine.Answer {
 			data = wire.AppendString(data, no.Group)
 		}
 	}
-	return engine.Answer{Code: AnswerFull, Data: data}
+	return logapi.Answer{Code: AnswerFull, Data: data}
 }
 
 // DecodeRefused reads the data of an answer with the code AnswerFull: how many queues took the publish, and the refusals of the others.
@@ -472,7 +472,7 @@ func DecodeRefused(b []byte) (kept int, refused []Refusal, err error) {
 }
 
 // refusedByDuplicate reports whether the answer to a replay is RefusedDuplicate.
-func refusedByDuplicate(a engine.Answer) bool {
+func refusedByDuplicate(a logapi.Answer) bool {
 	_, refused, _ := DecodeRefused(a.Data) // other answers have no refusals
 	return a.Code == AnswerFull && len(refused) == 1 && refused[0].Why == RefusedDuplicate
 }

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -207,7 +207,7 @@ func (q *Queue) viewControls() func(*sectionWriter) {
 	return func(w *sectionWriter) { write(w.buf, w.room) }
 }
 
-func (*Machine) decodeControls(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
+func (*Machine) decodeControls(q *Queue, r *wire.Reader, _ func(logapi.Ref)) {
 	q.groups.DecodeControls(r)
 }
 

@@ -9,9 +9,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
@@ -95,7 +95,7 @@ func TestGroupsHeldAreNotScanned(t *testing.T) {
 	require.LessOrEqual(t, allocs, 2.0)
 	// The machine survives a snapshot.
 	b := s.m.AppendTo(nil)
-	m, err := DecodeMachine(b, func(engine.Ref) {})
+	m, err := DecodeMachine(b, func(logapi.Ref) {})
 	require.NoError(t, err)
 	m.Check()
 	require.True(t, slices.Equal(b, m.AppendTo(nil)))
@@ -148,12 +148,12 @@ func TestSnapshotOfGroupsCorrupt(t *testing.T) {
 	}
 	turns := func(q *Queue) []uint64 { return *private[[]uint64](&q.groups, "order", "ungroupedTurns") }
 	good := made(t)
-	m, err := DecodeMachine(good.m.AppendTo(nil), func(engine.Ref) {})
+	m, err := DecodeMachine(good.m.AppendTo(nil), func(logapi.Ref) {})
 	require.NoError(t, err)
 	m.Check()
 	b := good.m.AppendTo(nil)
 	for n := range b {
-		_, err := DecodeMachine(b[:n], func(engine.Ref) {})
+		_, err := DecodeMachine(b[:n], func(logapi.Ref) {})
 		require.Error(t, err, "cut after %d of %d bytes", n, len(b))
 	}
 	for name, corrupt := range map[string]func(q *Queue){
@@ -171,7 +171,7 @@ func TestSnapshotOfGroupsCorrupt(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := made(t)
 			corrupt(s.q)
-			_, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+			_, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 			require.Error(t, err)
 		})
 	}

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -325,7 +325,7 @@ func (q *Queue) viewEarlierTTLs() func(*sectionWriter) {
 	}
 }
 
-func (*Machine) decodeEarlierTTLs(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
+func (*Machine) decodeEarlierTTLs(q *Queue, r *wire.Reader, _ func(logapi.Ref)) {
 	n, last := r.Count(2), uint64(0)
 	for range n {
 		x := ttlRange{below: r.Uvarint(), ttl: time.Duration(r.Varint())}

@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -30,7 +30,7 @@ func (s *shared) apply(cmd []byte) uint64 {
 	res, s.out = s.m.Apply(1, cmd, s.out[:0])
 	s.m.Check()
 	b := s.m.AppendTo(nil)
-	again, err := DecodeMachine(b, func(engine.Ref) {})
+	again, err := DecodeMachine(b, func(logapi.Ref) {})
 	require.NoError(s.t, err)
 	again.Check()
 	require.True(s.t, bytes.Equal(b, again.AppendTo(nil)))
@@ -264,7 +264,7 @@ func TestReplicasPrepareByTheLog(t *testing.T) {
 			s.publish(model.Message{Priority: 3, DeliverAt: time.Unix(0, int64(s.now)).Add(time.Hour)})
 		}
 		require.True(t, s.m.WallIsLong())
-		other, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+		other, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 		require.NoError(t, err)
 		other.step = s.m.step
 		def, by := s.q.Def, model.Instant(time.Minute)

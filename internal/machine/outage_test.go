@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -75,7 +75,7 @@ func TestSessionsThatLeftAreRemembered(t *testing.T) {
 		crashed, left := s.joins(1, 1), s.joins(1, 2)
 		require.Equal(t, []uint32{0, left}, []uint32{s.m.SessionOfStart(1, 1), s.m.SessionOfStart(1, 2)})
 		s.apply(AppendLeave(nil, left))
-		restored, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+		restored, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 		require.NoError(t, err)
 		require.Equal(t, []bool{false, remembers}, []bool{restored.SessionLeft(crashed), restored.SessionLeft(left)})
 		for range maxLeftSessions {

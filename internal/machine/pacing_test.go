@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
@@ -25,7 +25,7 @@ func paceBy(step uint64) []byte {
 }
 
 func restored(t testing.TB, m *Machine) *Machine {
-	r, err := DecodeMachine(m.AppendTo(nil), func(engine.Ref) {})
+	r, err := DecodeMachine(m.AppendTo(nil), func(logapi.Ref) {})
 	require.NoError(t, err)
 	return r
 }
@@ -169,7 +169,7 @@ func TestMachinePacedReplicasAgree(t *testing.T) {
 		for range 500 {
 			w.step()
 		}
-		k := bookkeeper{t: t, m: NewMachine(RoleAll, topology.New(topology.Limits{})), held: map[engine.Ref]int{}}
+		k := bookkeeper{t: t, m: NewMachine(RoleAll, topology.New(topology.Limits{})), held: map[logapi.Ref]int{}}
 		for i, l := range w.log {
 			k.apply(0, paceBy(1+seed%2))
 			replica := restored(t, k.m)

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -30,7 +30,7 @@ func withFullTarget(t *testing.T, rules Rules) *single {
 func (s *single) throughSnapshot() {
 	s.m.Check()
 	var err error
-	s.m, err = DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+	s.m, err = DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 	require.NoError(s.t, err)
 	s.q = s.m.Queues[s.q.Def.ID]
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/topology"
@@ -46,7 +47,7 @@ func (s *shared) survivesDamage() {
 		for _, to := range []byte{0, 1, 100} {
 			b := slices.Clone(whole)
 			b[i] = to
-			if m, err := DecodeMachine(b, func(engine.Ref) {}); err == nil {
+			if m, err := DecodeMachine(b, func(logapi.Ref) {}); err == nil {
 				m.Topology.CheckGroups()
 				require.NotEmpty(s.t, m.AppendTo(nil))
 			}
@@ -218,7 +219,7 @@ func TestQueuesShareRaftGroupsByReplicas(t *testing.T) {
 		"however busy it is")
 	require.Equal(t, other, group(model.Settings{Name: "e"}, topology.Load{Group: usual, Commands: topology.Stalled},
 		topology.Load{Group: other, Commands: 1000}))
-	require.Equal(t, []engine.Need{
+	require.Equal(t, []logapi.Need{
 		{Group: 2, Queues: 1, Queue: "bourse.parked", Replicas: 3, Default: true}, {Group: usual, Queues: 1, Queue: "a", Default: true},
 		{Group: other, Queues: 2, Queue: "b", Replicas: 3, Default: true}, {Group: single, Queues: 2, Queue: "c", Replicas: 1},
 	}, s.m.Topology.Needs())

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
@@ -147,7 +147,7 @@ func TestMachinePreparesInSteps(t *testing.T) {
 				s.publish(model.Message{Priority: level, GroupID: fmt.Sprint(i)})
 				s.publish(model.Message{Priority: level, ID: fmt.Sprint("day", i), DeliverAt: time.Unix(0, int64(s.now)).Add(time.Hour)})
 			}
-			replica, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+			replica, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 			require.NoError(t, err)
 			replica.step = step
 			var cmd []byte
@@ -227,7 +227,7 @@ func TestMachineEvictsInSteps(t *testing.T) {
 			restart := func() {
 				most = max(most, len(s.effects(EffectFree)))
 				s.m.Check()
-				m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+				m, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 				require.NoError(t, err)
 				s.out = m.Lead(nil)
 				s.m = m

@@ -1,7 +1,7 @@
 package machine
 
 import (
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -10,7 +10,7 @@ import (
 // A message begins here: enqueue puts it into each of its queues, and insert makes it ready or delayed. deliver.go is next.
 
 // enqueue puts a message into the queues that the command names.
-func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, from origin, out []Effect) (Applied, []Effect) {
+func (m *Machine) enqueue(ref logapi.Ref, size int, r *wire.Reader, from origin, out []Effect) (Applied, []Effect) {
 	// The ids precede the attributes, which are needed first. So a list of several ids is read twice.
 	n := r.Count(1)
 	var id uint64
@@ -116,7 +116,7 @@ func (o origin) isCopy() bool { return o == fromCopy || o == fromReplayCopy }
 // incoming is a message on its way into its queues.
 type incoming struct {
 	model.Attributes
-	ref  engine.Ref
+	ref  logapi.Ref
 	size uint32      // see Entry.Size
 	rest wire.Reader // at the id, behind the attributes
 	key  model.IDKey // caches idKey
@@ -129,7 +129,7 @@ type incoming struct {
 }
 
 // decode reads the message of the command at ref, which has length bytes. r is behind the targets, and in is the zero value.
-func (in *incoming) decode(ref engine.Ref, length int, r wire.Reader) {
+func (in *incoming) decode(ref logapi.Ref, length int, r wire.Reader) {
 	in.Attributes.Decode(&r)
 	mustDecode(model.CmdEnqueue, r.Err())
 	in.ref = ref
@@ -138,7 +138,7 @@ func (in *incoming) decode(ref engine.Ref, length int, r wire.Reader) {
 }
 
 // incomingPart returns the message with the index i of the transaction at ref.
-func incomingPart(ref engine.Ref, x *model.Transaction, i int) incoming {
+func incomingPart(ref logapi.Ref, x *model.Transaction, i int) incoming {
 	p := &x.Parts[i]
 	in := incoming{Attributes: p.Attributes, ref: ref, size: p.Size, rest: p.Rest}
 	in.Part = uint8(i + 1)

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/journal"
 	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
@@ -105,7 +106,7 @@ func TestSnapshotWithALaterSection(t *testing.T) {
 		b := s.m.AppendTo(nil)
 		require.Zero(t, b[at], "the end of the sections")
 		b[at] = 200
-		_, err := DecodeMachine(b, func(engine.Ref) {})
+		_, err := DecodeMachine(b, func(logapi.Ref) {})
 		require.ErrorIs(t, err, engine.ErrForeignDir)
 	}
 }

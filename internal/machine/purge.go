@@ -3,9 +3,9 @@ package machine
 import (
 	"cmp"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/machine/health"
 	"github.com/boursemq/bourse/internal/machine/ledger"
@@ -26,7 +26,7 @@ type pendingFree struct {
 	delayed *btree.Tree[delayed]
 	dying   *btree.Tree[dying]
 	ledger  ledger.Ledger
-	saved   []engine.Ref
+	saved   []logapi.Ref
 	records refBacklog // in place of all those; may be nil
 	durable bool
 	since   model.Instant // when it was set aside

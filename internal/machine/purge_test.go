@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
@@ -22,11 +22,11 @@ import (
 type bookkeeper struct {
 	t    *testing.T
 	m    *Machine
-	held map[engine.Ref]int
+	held map[logapi.Ref]int
 	out  []Effect
 }
 
-func (k *bookkeeper) apply(ref engine.Ref, cmd []byte) Applied {
+func (k *bookkeeper) apply(ref logapi.Ref, cmd []byte) Applied {
 	var res Applied
 	res, k.out = k.m.Apply(ref, cmd, k.out[:0])
 	if res.Kept > 0 {
@@ -45,7 +45,7 @@ func (k *bookkeeper) apply(ref engine.Ref, cmd []byte) Applied {
 }
 
 // rest lets the ticks pass that the machine asks for until nothing is left to free, and returns how many there were.
-func (k *bookkeeper) rest(ref engine.Ref, now model.Instant) (ticks int) {
+func (k *bookkeeper) rest(ref logapi.Ref, now model.Instant) (ticks int) {
 	for ; len(k.m.pendingFrees) > 0; ticks++ {
 		require.NotZero(k.t, k.m.woken, "records wait to be freed, and no tick is ordered")
 		require.LessOrEqual(k.t, k.m.woken, now+k.m.Ahead)
@@ -57,8 +57,8 @@ func (k *bookkeeper) rest(ref engine.Ref, now model.Instant) (ticks int) {
 // same requires that the references are those of the state.
 func (k *bookkeeper) same() {
 	k.t.Helper()
-	kept := map[engine.Ref]int{}
-	_, err := DecodeMachine(k.m.AppendTo(nil), func(ref engine.Ref) { kept[ref]++ })
+	kept := map[logapi.Ref]int{}
+	_, err := DecodeMachine(k.m.AppendTo(nil), func(ref logapi.Ref) { kept[ref]++ })
 	require.NoError(k.t, err)
 	require.Equal(k.t, kept, k.held)
 }
@@ -77,8 +77,8 @@ func TestMachinePurgesLikeOneByOne(t *testing.T) {
 				w.purge()
 			}
 		}
-		all := bookkeeper{t: t, m: NewMachine(RoleAll, topology.New(topology.Limits{})), held: map[engine.Ref]int{}}
-		bits := bookkeeper{t: t, m: NewMachine(RoleAll, topology.New(topology.Limits{})), held: map[engine.Ref]int{}}
+		all := bookkeeper{t: t, m: NewMachine(RoleAll, topology.New(topology.Limits{})), held: map[logapi.Ref]int{}}
+		bits := bookkeeper{t: t, m: NewMachine(RoleAll, topology.New(topology.Limits{})), held: map[logapi.Ref]int{}}
 		bits.m.step = 1
 		weight := model.MemoryUsage{}
 		for i, l := range w.log {
@@ -133,11 +133,11 @@ func TestMachineEmptiesLongQueuesInSteps(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := newSingle(t, c.def)
-			k := bookkeeper{t: t, m: s.m, held: map[engine.Ref]int{}}
+			k := bookkeeper{t: t, m: s.m, held: map[logapi.Ref]int{}}
 			cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), []model.QueueID{s.q.Def.ID})
 			cmd = model.AppendMessage(cmd, &model.Message{}, model.MessageID{}, nil)
 			for i := range n {
-				k.apply(engine.Ref(100+i), cmd)
+				k.apply(logapi.Ref(100+i), cmd)
 			}
 			weight := s.m.MemoryChange().Messages
 			k.apply(50, c.empty(s))
@@ -165,7 +165,7 @@ func TestMachineSnapshotOfAPurge(t *testing.T) {
 	require.Equal(t, AnswerNumber+10, res.Answer.Code)
 	require.NotEmpty(t, s.m.pendingFrees)
 	kept := 0
-	m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) { kept++ })
+	m, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) { kept++ })
 	require.NoError(t, err)
 	require.Zero(t, kept)
 	require.Empty(t, m.pendingFrees)

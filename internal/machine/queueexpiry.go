@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
@@ -153,7 +153,7 @@ func AppendRetire(dst []byte, at model.Instant, id model.QueueID, why DeleteReas
 
 // retireNamed carries out a CmdRetire in the metadata group. An expired queue is kept if it has been updated or redeclared since, because
 // that change restarts its lifetime.
-func (m *Machine) retireNamed(r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) retireNamed(r *wire.Reader, out []Effect) (logapi.Answer, []Effect) {
 	id, why, revision := model.QueueID(r.Uvarint()), DeleteReason(r.Byte()), r.Uvarint()
 	if why == DeleteNone || why > lastDeleteReason {
 		r.Fail()
@@ -162,11 +162,11 @@ func (m *Machine) retireNamed(r *wire.Reader, out []Effect) (engine.Answer, []Ef
 	def, ok := m.Topology.QueueByID(id)
 	switch {
 	case !ok || m.Role == RoleQueue:
-		return engine.Answer{Code: AnswerGone}, out
+		return logapi.Answer{Code: AnswerGone}, out
 	case m.holds(def) || why == DeleteExpired && m.Topology.Revision(id) != revision:
-		return engine.Answer{Code: AnswerStale}, out
+		return logapi.Answer{Code: AnswerStale}, out
 	}
-	return engine.Answer{Code: AnswerOK}, m.deleteQueue(def, out)
+	return logapi.Answer{Code: AnswerOK}, m.deleteQueue(def, out)
 }
 
 // renewed restarts the lifetime of the queues in ds that already exist in had. For a queue with its own log, it does that by raising the

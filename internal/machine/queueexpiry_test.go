@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
@@ -117,7 +117,7 @@ func (c *couple) declare() {
 // reload takes m through a snapshot.
 func (c *couple) reload(m *Machine) *Machine {
 	b := m.AppendTo(nil)
-	again, err := DecodeMachine(b, func(engine.Ref) {})
+	again, err := DecodeMachine(b, func(logapi.Ref) {})
 	require.NoError(c.t, err)
 	require.True(c.t, bytes.Equal(b, again.AppendTo(nil)))
 	again.Lead(nil)

@@ -4,8 +4,8 @@ import (
 	"iter"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -256,6 +256,6 @@ func (q *Queue) viewRedeliveries() func(*sectionWriter) {
 	return func(w *sectionWriter) { *w.buf = wire.AppendUvarint(*w.buf, n) }
 }
 
-func (*Machine) decodeRedeliveries(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
+func (*Machine) decodeRedeliveries(q *Queue, r *wire.Reader, _ func(logapi.Ref)) {
 	q.redeliveries = redeliveries(r.Uvarint())
 }

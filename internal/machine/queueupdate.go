@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
@@ -51,36 +52,36 @@ func decodeOneQueue(r *wire.Reader) model.Settings {
 }
 
 // updateSchedule changes a schedule.
-func (m *Machine) updateSchedule(d model.Schedule, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) updateSchedule(d model.Schedule, out []Effect) (logapi.Answer, []Effect) {
 	out = m.deleteExpired(out)
 	next, err := m.Topology.UpdateSchedule(d)
 	if err != nil {
-		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
+		return logapi.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 	}
 	if next == m.Topology {
-		return engine.Answer{Code: AnswerOK}, out
+		return logapi.Answer{Code: AnswerOK}, out
 	}
-	return engine.Answer{Code: AnswerOK}, append(m.adopt(next, out), Effect{Kind: EffectTopology})
+	return logapi.Answer{Code: AnswerOK}, append(m.adopt(next, out), Effect{Kind: EffectTopology})
 }
 
 // update changes a queue in the metadata group, and the queue itself if it is here.
-func (m *Machine) update(session model.SessionID, d model.Settings, inSteps bool, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) update(session model.SessionID, d model.Settings, inSteps bool, out []Effect) (logapi.Answer, []Effect) {
 	out = m.deleteExpired(out)
 	if err := m.Topology.AnyLockedFor(session, []model.Declaration{d}); err != nil {
-		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
+		return logapi.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 	}
 	if err := d.Validate(); err != nil && !m.rules.updatesParkingQueue() { // which also refuses ParkingQueue
-		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
+		return logapi.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 	}
 	next, _, err := m.Topology.Update(d)
 	if err != nil {
-		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
+		return logapi.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 	}
 	if next == m.Topology {
-		return engine.Answer{Code: AnswerOK}, out
+		return logapi.Answer{Code: AnswerOK}, out
 	}
 	m.Topology = next
-	return engine.Answer{Code: AnswerOK}, append(m.updateHere(next.QueuesOf(d.Name), inSteps, out), Effect{Kind: EffectTopology})
+	return logapi.Answer{Code: AnswerOK}, append(m.updateHere(next.QueuesOf(d.Name), inSteps, out), Effect{Kind: EffectTopology})
 }
 
 // updateHere applies the settings that the metadata group has just changed to those of the queues that are in this machine.
@@ -95,17 +96,17 @@ func (m *Machine) updateHere(changed []model.QueueDef, inSteps bool, out []Effec
 }
 
 // updateQueue applies an update from the metadata group in the queue's own log. It ignores a revision that is not newer than the last.
-func (m *Machine) updateQueue(id model.QueueID, revision uint64, d model.Settings, inSteps bool, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) updateQueue(id model.QueueID, revision uint64, d model.Settings, inSteps bool, out []Effect) (logapi.Answer, []Effect) {
 	q := m.queue(id)
 	if q == nil || q.lifetime.deleteReason == DeleteNoConsumers {
-		return engine.Answer{Code: AnswerGone}, out
+		return logapi.Answer{Code: AnswerGone}, out
 	}
 	if m.Role.Declares() || revision <= q.Revision {
-		return engine.Answer{Code: AnswerStale}, out
+		return logapi.Answer{Code: AnswerStale}, out
 	}
 	if err := d.ValidateStored(); err != nil || d.Name != q.Def.Name {
 		wrong := engine.Invalid("Queue", "is not %q: %s", q.Def.Name, errtext.Unnamed(fmt.Sprint(err)))
-		return engine.Answer{Code: AnswerError, Data: appendError(nil, wrong)}, out
+		return logapi.Answer{Code: AnswerError, Data: appendError(nil, wrong)}, out
 	}
 	q.Revision = revision
 	if q.Sealed() {
@@ -117,7 +118,7 @@ func (m *Machine) updateQueue(id model.QueueID, revision uint64, d model.Setting
 	if m.Role == RoleQueue {
 		m.Topology = topology.OfQueue(q.Def)
 	}
-	return engine.Answer{Code: AnswerOK}, m.advance(q, out)
+	return logapi.Answer{Code: AnswerOK}, m.advance(q, out)
 }
 
 // updatedHere reports whether q was changed since it was declared.

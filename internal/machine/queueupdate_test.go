@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -31,7 +31,7 @@ func TestUpdateInSnapshots(t *testing.T) {
 		require.EqualValues(t, AnswerOK, res.Answer.Code)
 		m.Check()
 		b := m.AppendTo(nil)
-		again, err := DecodeMachine(b, func(engine.Ref) {})
+		again, err := DecodeMachine(b, func(logapi.Ref) {})
 		require.NoError(t, err)
 		again.Check()
 		require.Equal(t, b, again.AppendTo(nil))

@@ -1,7 +1,7 @@
 package machine
 
 import (
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -86,15 +86,15 @@ func AppendPause(dst []byte, at model.Instant, queue model.QueueID, paused bool)
 }
 
 // pause carries out a CmdPause. Consumers keep their unacked messages.
-func (m *Machine) pause(r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) pause(r *wire.Reader, out []Effect) (logapi.Answer, []Effect) {
 	id, paused := model.QueueID(r.Uvarint()), r.Bool()
 	mustDecode(model.CmdPause, r.Done())
 	q := m.queue(id)
 	if q == nil {
-		return engine.Answer{Code: AnswerGone}, out
+		return logapi.Answer{Code: AnswerGone}, out
 	}
 	q.throttle.paused = paused
-	return engine.Answer{Code: AnswerOK}, m.advance(q, out)
+	return logapi.Answer{Code: AnswerOK}, m.advance(q, out)
 }
 
 // Paused reports whether Broker.Pause has stopped the deliveries of q.

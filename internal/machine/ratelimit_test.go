@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
@@ -91,7 +91,7 @@ func TestRateInEveryStretch(t *testing.T) {
 			case 1:
 				s.apply(AckUpTo{s.q.Def.ID, s.consumer(2), 1 << 60}.AppendTo(nil, s.now))
 			case 2:
-				m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+				m, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 				require.NoError(t, err)
 				s.m = m
 				s.q = m.Order[1]
@@ -165,7 +165,7 @@ func TestRateIsReached(t *testing.T) {
 			s.apply(model.Settle{Queue: s.q.Def.ID, Consumer: s.consumer(1), Tag: uint64(n), Slot: slot}.AppendTo(nil, s.now))
 			wake, tag, slot = told(s, wake, tag, slot)
 			if rng.IntN(50) == 0 {
-				m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+				m, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 				require.NoError(t, err)
 				s.out = m.Lead(nil)
 				s.m = m

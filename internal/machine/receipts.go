@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -107,7 +107,7 @@ func transferOrigin(c model.Receipt) origin {
 	return fromQueue
 }
 
-func (m *Machine) transfer(ref engine.Ref, size int, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
+func (m *Machine) transfer(ref logapi.Ref, size int, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	c, s := model.DecodeReceipt(r), &m.receipts
 	mustDecode(model.CmdTransfer, r.Err())
 	from := transferOrigin(c)

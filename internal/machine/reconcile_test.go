@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/topology"
@@ -15,7 +16,7 @@ import (
 // Goal: the versions of Reconcile are bounded, and survive a snapshot.
 func TestVersionKeys(t *testing.T) {
 	m := NewMachine(RoleAll, topology.New(topology.Limits{}))
-	call := func(v model.Version) engine.Answer {
+	call := func(v model.Version) logapi.Answer {
 		res, _ := m.Apply(1, Reconcile{Version: v}.AppendTo(nil, 1, 0, topology.Limits{}, nil), nil)
 		return res.Answer
 	}
@@ -26,7 +27,7 @@ func TestVersionKeys(t *testing.T) {
 	require.Equal(t, AnswerOK, call(model.Version{Key: "7", Number: 6}).Code, "a known key needs no room")
 
 	var err error
-	m, err = DecodeMachine(m.AppendTo(nil), func(engine.Ref) {})
+	m, err = DecodeMachine(m.AppendTo(nil), func(logapi.Ref) {})
 	require.NoError(t, err)
 	older, err := model.DecodeReconciled(call(model.Version{Key: "7", Number: 5}).Data)
 	require.NoError(t, err)

@@ -1,9 +1,9 @@
 package machine
 
 import (
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
@@ -76,7 +76,7 @@ func (q *Queue) decodeWorkers(r *wire.Reader) {
 	}
 }
 
-func (m *Machine) decodeRecords(q *Queue, r *wire.Reader, keep func(engine.Ref)) {
+func (m *Machine) decodeRecords(q *Queue, r *wire.Reader, keep func(logapi.Ref)) {
 	q.archive.sawAttempts = r.Bool()
 	q.decodeWorkers(r)
 	for _, t := range q.recordTables() {
@@ -106,7 +106,7 @@ func (s *resultStore) decode(r *wire.Reader) {
 }
 
 // RecordRefs yields each reference of the values and the history of q.
-func (q *Queue) RecordRefs(yield func(engine.Ref)) {
+func (q *Queue) RecordRefs(yield func(logapi.Ref)) {
 	for _, t := range q.recordTables() {
 		t.Refs(yield)
 	}

@@ -5,8 +5,8 @@ import (
 	"math"
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
@@ -20,7 +20,7 @@ type Redactor struct {
 
 // use is a reference to a part of a command, or else to a value in it.
 type use struct {
-	ref          engine.Ref
+	ref          logapi.Ref
 	part         uint8
 	offset, size uint32
 }
@@ -83,7 +83,7 @@ func (r *Redactor) addQueue(q *Queue) (rest func()) {
 	}
 }
 
-func (r *Redactor) addPart(ref engine.Ref, part uint8) {
+func (r *Redactor) addPart(ref logapi.Ref, part uint8) {
 	if part != 0 {
 		r.uses = append(r.uses, use{ref: ref, part: part})
 	}
@@ -109,13 +109,13 @@ func (r *Redactor) Redact(ref uint64, cmd []byte) bool {
 	if len(cmd) == 0 || !model.CommandKind(cmd[0]).HasParts() {
 		return false
 	}
-	from, known := slices.BinarySearchFunc(r.uses, engine.Ref(ref), func(u use, ref engine.Ref) int { return cmp.Compare(u.ref, ref) })
+	from, known := slices.BinarySearchFunc(r.uses, logapi.Ref(ref), func(u use, ref logapi.Ref) int { return cmp.Compare(u.ref, ref) })
 	if !known { // The command may be newer than r.
 		return false
 	}
 	var needed [model.MaxParts + 1]bool
 	to := from
-	for ; to < len(r.uses) && r.uses[to].ref == engine.Ref(ref); to++ {
+	for ; to < len(r.uses) && r.uses[to].ref == logapi.Ref(ref); to++ {
 		needed[r.uses[to].part] = true
 	}
 	before := slices.Clone(cmd)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -24,7 +24,7 @@ func TestRedeliveriesAreStateOnlyUnderRulesOutages(t *testing.T) {
 		q := s.m.Order[0]
 		require.Equal(t, []uint64{3, 2}, []uint64{q.Count.Delivered, q.Redelivered()})
 
-		restored, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+		restored, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 		require.NoError(t, err)
 		require.Equal(t, kept, restored.Order[0].Redelivered())
 

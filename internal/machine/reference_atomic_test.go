@@ -3,7 +3,7 @@ package machine
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -18,7 +18,7 @@ type plainPart struct {
 	again   []model.QueueID // where it is no repetition, whatever is known there
 }
 
-func (p *plainMachine) transaction(ref engine.Ref, ack *model.Settle, parts []plainPart, r *report) (code uint64, kept int) {
+func (p *plainMachine) transaction(ref logapi.Ref, ack *model.Settle, parts []plainPart, r *report) (code uint64, kept int) {
 	var unacked *plainMessage
 	if ack != nil {
 		q := p.queue(ack.Queue)
@@ -86,7 +86,7 @@ func plainTargets(parts []plainPart, id model.QueueID) bool {
 }
 
 // accept takes a message unless it is a duplicate, and reports whether it has a reference to it now.
-func (q *plainQueue) accept(ref engine.Ref, size uint32, msg model.Message, died bool, r *report) bool {
+func (q *plainQueue) accept(ref logapi.Ref, size uint32, msg model.Message, died bool, r *report) bool {
 	dedup := msg.ID != "" && !died && q.def.Dedup.MaxIDs > 0
 	if q.def.Dedup.MaxIDs > 0 {
 		q.due(r)

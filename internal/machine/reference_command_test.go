@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -229,7 +230,7 @@ func (p *plainMachine) purge(id model.QueueID, r *report) uint64 {
 }
 
 func (p *plainMachine) amend(
-	c model.Change, ref engine.Ref, size uint32, msg model.Message, targets []model.QueueID, r *report,
+	c model.Change, ref logapi.Ref, size uint32, msg model.Message, targets []model.QueueID, r *report,
 ) (uint64, int) {
 	q := p.queue(c.Queue)
 	if q == nil {
@@ -242,7 +243,7 @@ func (p *plainMachine) amend(
 }
 
 func (q *plainQueue) amend(
-	p *plainMachine, c model.Change, ref engine.Ref, size uint32, msg model.Message, targets []model.QueueID, r *report,
+	p *plainMachine, c model.Change, ref logapi.Ref, size uint32, msg model.Message, targets []model.QueueID, r *report,
 ) (uint64,
 	int) {
 	m := q.numbered(c.Position.Number())

@@ -3,7 +3,7 @@ package machine
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -32,7 +32,7 @@ func (q *plainQueue) started(k plainID) bool {
 }
 
 // repeats reports whether msg is a duplicate, and takes its body where the duplicate replaces the original.
-func (q *plainQueue) repeats(ref engine.Ref, size uint32, msg model.Message, r *report) (again, replaced bool) {
+func (q *plainQueue) repeats(ref logapi.Ref, size uint32, msg model.Message, r *report) (again, replaced bool) {
 	q.forget()
 	for _, k := range q.known {
 		if k.id != msg.ID {

@@ -3,7 +3,7 @@ package machine
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -39,7 +39,7 @@ func (q *plainQueue) counts(size uint32, msg model.Message) uint32 {
 func (q *plainQueue) passesOn() bool { return q.def.DeadLetterRefused && q.def.DeadLetter.HasTarget() }
 
 // passOn dead-letters a message at once if it does not fit and the queue does that.
-func (q *plainQueue) passOn(ref engine.Ref, size uint32, msg model.Message, died bool, r *report) bool {
+func (q *plainQueue) passOn(ref logapi.Ref, size uint32, msg model.Message, died bool, r *report) bool {
 	if !q.passesOn() || !q.bounded() {
 		return false
 	}
@@ -116,7 +116,7 @@ func (q *plainQueue) refuses(size uint32, msg model.Message, dead bool, leaving 
 }
 
 // takeIn accepts a message, hands it out if it can, and else makes room for it.
-func (q *plainQueue) takeIn(ref engine.Ref, size uint32, msg model.Message, died bool, r *report) bool {
+func (q *plainQueue) takeIn(ref logapi.Ref, size uint32, msg model.Message, died bool, r *report) bool {
 	first := q.nextSeq
 	kept := q.accept(ref, size, msg, died, r)
 	q.settled(r)
@@ -172,7 +172,7 @@ func (q *plainQueue) first() (lowest *plainMessage) {
 
 // enqueue returns the answer and how many references the queues took. died says that the message is a dead letter.
 func (p *plainMachine) enqueue(
-	ref engine.Ref, size uint32, msg model.Message, died bool, targets []model.QueueID, r *report,
+	ref logapi.Ref, size uint32, msg model.Message, died bool, targets []model.QueueID, r *report,
 ) (uint64, int) {
 	kept, code := 0, AnswerGone
 	for _, id := range targets {
@@ -243,7 +243,7 @@ func (p *plainMachine) refusing(leaving *plainMessage, size uint32, msg model.Me
 }
 
 // bring takes a message in wherever it is to go.
-func (p *plainMachine) bring(ref engine.Ref, size uint32, msg model.Message, died bool, targets []model.QueueID, r *report) (uint64, int) {
+func (p *plainMachine) bring(ref logapi.Ref, size uint32, msg model.Message, died bool, targets []model.QueueID, r *report) (uint64, int) {
 	code, kept := AnswerGone, 0
 	for _, id := range targets {
 		if q := p.queue(id); q != nil {
@@ -260,7 +260,7 @@ func (p *plainMachine) bring(ref engine.Ref, size uint32, msg model.Message, die
 }
 
 func (p *plainMachine) move(
-	ref engine.Ref, size uint32, msg model.Message, source model.QueueID, seq uint64, targets []model.QueueID, r *report,
+	ref logapi.Ref, size uint32, msg model.Message, source model.QueueID, seq uint64, targets []model.QueueID, r *report,
 ) (uint64, int) {
 	from := p.queue(source)
 	if from == nil {
@@ -283,7 +283,7 @@ func (p *plainMachine) move(
 
 // enter is a publish that was told to wait and comes again.
 func (p *plainMachine) enter(
-	ref engine.Ref, size uint32, msg model.Message, turn uint64, first bool, id model.QueueID, r *report,
+	ref logapi.Ref, size uint32, msg model.Message, turn uint64, first bool, id model.QueueID, r *report,
 ) (uint64, int) {
 	q := p.queue(id)
 	if q == nil {

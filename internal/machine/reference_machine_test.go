@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -68,7 +68,7 @@ const (
 type plainMessage struct {
 	seq        uint64
 	number     uint64 // by arrival
-	ref        engine.Ref
+	ref        logapi.Ref
 	part       uint8
 	size       uint32
 	overhead   uint32 // the part of size that may not count
@@ -109,7 +109,7 @@ type report struct {
 	withdrawn []plainTag
 	gone      []plainTag // tag 0: consumers of a queue that is gone
 	forward   []plainDeath
-	freed     []engine.Ref
+	freed     []logapi.Ref
 	expired   int // of forward and freed; not compared, the counters are
 	ended     int // queues that were unused; not compared, topology is
 	refused   []Refusal
@@ -135,7 +135,7 @@ type plainTag struct {
 type plainDelivery struct {
 	plainTag
 	seq                  uint64
-	ref                  engine.Ref
+	ref                  logapi.Ref
 	part                 uint8
 	size                 uint32
 	deliveries, failures uint32
@@ -145,7 +145,7 @@ type plainDelivery struct {
 type plainDeath struct {
 	queue  model.QueueID
 	seq    uint64
-	ref    engine.Ref
+	ref    logapi.Ref
 	part   uint8
 	size   uint32
 	failed uint32
@@ -261,7 +261,7 @@ func (q *plainQueue) in(state plainState) int {
 	return n
 }
 
-func (q *plainQueue) enqueue(ref engine.Ref, size uint32, msg model.Message) {
+func (q *plainQueue) enqueue(ref logapi.Ref, size uint32, msg model.Message) {
 	m := &plainMessage{
 		seq: q.nextSeq, number: q.nextSeq, ref: ref, part: q.part, size: size, arrived: q.now, level: int(msg.Priority),
 		ttl: msg.TTL, since: q.now, group: msg.GroupID,

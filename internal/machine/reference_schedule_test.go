@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -31,7 +32,7 @@ type plainSchedule struct {
 
 // answerSchedule carries out an answer. kept is how many queues took the message.
 func (p *plainMachine) answerSchedule(
-	c model.ScheduleRun, ref engine.Ref, size uint32, msg model.Message, targets []model.QueueID, r *report,
+	c model.ScheduleRun, ref logapi.Ref, size uint32, msg model.Message, targets []model.QueueID, r *report,
 ) (code uint64, kept int) {
 	for _, s := range p.schedules {
 		if s.id != c.Schedule || s.due != c.Due || c.Due > p.now || c.RunAt > p.now || c.Next <= s.last {

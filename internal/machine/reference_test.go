@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
@@ -134,9 +134,9 @@ type walker struct {
 
 	clock model.Instant // the proposers'
 	armed model.Instant // the last wake that was ordered and did not ring yet
-	ref   engine.Ref
+	ref   logapi.Ref
 	log   []logged
-	held  map[engine.Ref]int // as Bodies would count them
+	held  map[logapi.Ref]int // as Bodies would count them
 	out   []Effect
 	got   report
 	want  report
@@ -154,16 +154,16 @@ type walker struct {
 
 // logged is one entry of the walk's log and what the machine said to it.
 type logged struct {
-	ref    engine.Ref
+	ref    logapi.Ref
 	cmd    []byte
-	answer engine.Answer
+	answer logapi.Answer
 	kept   int
 }
 
 func newWalker(t *testing.T, seed uint64) *walker {
 	return &walker{
 		t: t, rng: rand.New(rand.NewPCG(seed, 1)), m: NewMachine(RoleAll, topology.New(topology.Limits{})), p: newPlainMachine(),
-		held: map[engine.Ref]int{}, lastEpoch: map[string]uint64{}, clock: model.Instant(1_700_000_000 * time.Second),
+		held: map[logapi.Ref]int{}, lastEpoch: map[string]uint64{}, clock: model.Instant(1_700_000_000 * time.Second),
 	}
 }
 
@@ -205,14 +205,14 @@ func (w *walker) one(n int) bool { return w.rng.IntN(n) == 0 }
 
 // propose gives cmd to the machine and returns its answer; the reports are then ready to compare.
 func (w *walker) propose(at model.Instant, cmd []byte) Applied {
-	w.ref += engine.Ref(1 + w.rng.IntN(50))
+	w.ref += logapi.Ref(1 + w.rng.IntN(50))
 	w.p.pass(at)
 	binary.LittleEndian.PutUint64(cmd[1:], uint64(at-w.wall.Ahead))
 	w.got = w.got.emptied()
 	w.want = w.want.emptied()
 	var res Applied
 	res, w.out = w.m.Apply(w.ref, cmd, w.out[:0])
-	w.log = append(w.log, logged{w.ref, cmd, engine.Answer{Code: res.Answer.Code, Data: slices.Clone(res.Answer.Data)}, res.Kept})
+	w.log = append(w.log, logged{w.ref, cmd, logapi.Answer{Code: res.Answer.Code, Data: slices.Clone(res.Answer.Data)}, res.Kept})
 	w.count.commands++
 	if res.Kept > 0 {
 		w.held[w.ref] += res.Kept
@@ -509,8 +509,8 @@ func (w *walker) reload() {
 	w.t.Helper()
 	w.count.snapshots++
 	before := w.m.AppendTo(nil)
-	kept := map[engine.Ref]int{}
-	m, err := DecodeMachine(before, func(ref engine.Ref) { kept[ref]++ })
+	kept := map[logapi.Ref]int{}
+	m, err := DecodeMachine(before, func(ref logapi.Ref) { kept[ref]++ })
 	if err != nil {
 		w.t.Fatalf("a snapshot does not decode: %v", err)
 	}
@@ -560,7 +560,7 @@ func (w *walker) replayed() {
 		m := NewMachine(RoleAll, topology.New(topology.Limits{}))
 		for i, l := range w.log {
 			if i == split && i > 0 {
-				next, err := DecodeMachine(m.AppendTo(nil), func(engine.Ref) {})
+				next, err := DecodeMachine(m.AppendTo(nil), func(logapi.Ref) {})
 				if err != nil {
 					w.t.Fatalf("a snapshot after command %d does not decode: %v", i, err)
 				}

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
@@ -148,7 +148,7 @@ func (s *Salvager) adopt() {
 }
 
 // Apply is Machine.Apply for the command with the sequence number seq. It returns how many references to the command the queues have taken.
-func (s *Salvager) Apply(seq uint64, ref engine.Ref, cmd []byte, out []Effect) (int, []Effect) {
+func (s *Salvager) Apply(seq uint64, ref logapi.Ref, cmd []byte, out []Effect) (int, []Effect) {
 	s.applied = seq
 	if !s.afterGap {
 		res, out := s.M.Apply(ref, cmd, out)
@@ -160,7 +160,7 @@ func (s *Salvager) Apply(seq uint64, ref engine.Ref, cmd []byte, out []Effect) (
 	return messages + values, out
 }
 
-func (s *Salvager) applyAfterGap(ref engine.Ref, cmd []byte, out []Effect) (int, []Effect) {
+func (s *Salvager) applyAfterGap(ref logapi.Ref, cmd []byte, out []Effect) (int, []Effect) {
 	r := wire.NewReader(cmd)
 	kind := model.CommandKind(r.Byte())
 	s.M.Now = max(s.M.Now, model.Instant(r.Uint64())+s.M.Ahead)
@@ -229,7 +229,7 @@ func (s *Salvager) renew() {
 }
 
 // salvageMessages enqueues the messages of a command that follows a gap.
-func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (kept int, _ []Effect) {
+func (s *Salvager) salvageMessages(kind model.CommandKind, ref logapi.Ref, cmd []byte, r wire.Reader, out []Effect) (kept int, _ []Effect) {
 	m := s.M
 	from := fromChecked
 	//exhaustive:ignore
@@ -355,7 +355,7 @@ func (s *Salvager) isUncertain(r wire.Reader) bool {
 
 // enqueueCommand is enqueue for the single message of a command. Its queues are those whose ids are at the start of r, and those in also.
 func (s *Salvager) enqueueCommand(
-	ref engine.Ref, cmd []byte, r wire.Reader, from origin, out []Effect, also ...model.QueueID,
+	ref logapi.Ref, cmd []byte, r wire.Reader, from origin, out []Effect, also ...model.QueueID,
 ) (kept int, _ []Effect) {
 	named := slices.Concat(also, model.DecodeTargets(&r))
 	var in incoming
@@ -444,7 +444,7 @@ func (s *Salvager) isDuplicate(q *Queue, key model.IDKey) bool {
 //
 // The queue ids in the command count as intact if its exchange routes to them, which also confirms where the other fields begin. Messages
 // with a priority level, a time or another attribute that a queue acts on are not applied.
-func (s *Salvager) ApplyCorrupt(ref engine.Ref, cmd []byte) (kept int, ok bool) {
+func (s *Salvager) ApplyCorrupt(ref logapi.Ref, cmd []byte) (kept int, ok bool) {
 	r := wire.NewReader(cmd)
 	if s.afterGap || model.CommandKind(r.Byte()) != model.CmdEnqueue {
 		return 0, false
@@ -481,7 +481,7 @@ func (s *Salvager) ApplyCorrupt(ref engine.Ref, cmd []byte) (kept int, ok bool) 
 
 // Discard removes the messages for which read returns an error, whatever their state. It reports each to lost, and passes to free each ref
 // that a queue has given up.
-func (s *Salvager) Discard(read func(*model.Item) error, lost func(queue string, m *model.Item), free func(engine.Ref)) {
+func (s *Salvager) Discard(read func(*model.Item) error, lost func(queue string, m *model.Item), free func(logapi.Ref)) {
 	var out []Effect
 	s.discardSteps(read, lost, free)
 	for _, q := range s.M.Order {

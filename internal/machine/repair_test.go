@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/wire"
@@ -17,7 +17,7 @@ import (
 
 // stored is where the log has a message.
 type stored struct {
-	ref  engine.Ref
+	ref  logapi.Ref
 	part uint8
 }
 
@@ -37,16 +37,16 @@ func heldIn(m *Machine) map[stored]string {
 }
 
 // finishSalvage ends a repair in which messages have one of two contents. The result must open, with exactly the references in refs.
-func finishSalvage(t *testing.T, s *Salvager, refs map[engine.Ref]int, seed uint64) {
+func finishSalvage(t *testing.T, s *Salvager, refs map[logapi.Ref]int, seed uint64) {
 	require.NoError(t, s.MergeCopies(func(e model.Entry, m *model.Message) error {
 		*m = model.Message{ID: "copy", Body: []byte{byte(e.Ref % 2)}}
 		return nil
-	}, func(ref engine.Ref) { refs[ref]-- }))
+	}, func(ref logapi.Ref) { refs[ref]-- }))
 	s.Finish()
 	for _, pending := range s.M.freePending(math.MaxInt, nil) {
 		refs[pending.Ref]--
 	}
-	_, err := DecodeMachine(s.M.AppendTo(nil), func(ref engine.Ref) { refs[ref]-- })
+	_, err := DecodeMachine(s.M.AppendTo(nil), func(ref logapi.Ref) { refs[ref]-- })
 	require.NoError(t, err, "seed %d: the next open refuses it", seed)
 	for ref, n := range refs {
 		require.Zero(t, n, "seed %d: references to %d", seed, ref)
@@ -70,7 +70,7 @@ func TestSalvageKeepsWhatIsWhole(t *testing.T) {
 			w.step()
 		}
 		lost := w.rng.IntN(len(w.log))
-		s, refs, read := NewSalvager(), map[engine.Ref]int{}, map[engine.Ref]engine.Ref{}
+		s, refs, read := NewSalvager(), map[logapi.Ref]int{}, map[logapi.Ref]logapi.Ref{}
 		var out []Effect
 		for i, l := range w.log {
 			if i == lost {

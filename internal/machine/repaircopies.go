@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
@@ -101,7 +101,7 @@ func (q *Queue) locateCopy(number uint64) (model.Position, Entry, bool) {
 
 // MergeCopies leaves one job for each id that Dedup has seen more than once behind the gap. It passes to free each ref that a queue has
 // given up, and stops at the first error of read.
-func (s *Salvager) MergeCopies(read func(model.Entry, *model.Message) error, free func(engine.Ref)) error {
+func (s *Salvager) MergeCopies(read func(model.Entry, *model.Message) error, free func(logapi.Ref)) error {
 	for _, set := range s.copies.all {
 		q := s.M.queue(set.queue)
 		if q == nil || !q.Def.Dedup.Enabled() {
@@ -140,7 +140,7 @@ func (set *copySet) survivors(q *Queue) (numbers []uint64) {
 	return numbers
 }
 
-func (s *Salvager) merge(q *Queue, set *copySet, read func(model.Entry, *model.Message) error, free func(engine.Ref)) error {
+func (s *Salvager) merge(q *Queue, set *copySet, read func(model.Entry, *model.Message) error, free func(logapi.Ref)) error {
 	numbers := set.survivors(q)
 	if len(numbers) == 0 {
 		return nil
@@ -189,7 +189,7 @@ func (q *Queue) bumpTo(number uint64, level uint8) {
 
 // removeCopy removes the message at p as if it had never arrived, so that neither Status nor History shows an end of its id. The caller
 // takes over one reference to keep, unless that is 0.
-func (s *Salvager) removeCopy(q *Queue, p model.Position, keep engine.Ref, free func(engine.Ref)) {
+func (s *Salvager) removeCopy(q *Queue, p model.Position, keep logapi.Ref, free func(logapi.Ref)) {
 	q.untrack(p)
 	e, out := q.withdraw(p, nil)
 	q.Count.Enqueued--

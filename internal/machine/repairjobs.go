@@ -3,8 +3,8 @@ package machine
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/machine/history"
 	"github.com/boursemq/bourse/internal/model"
@@ -17,7 +17,7 @@ import (
 // storedAt is the place of a message of a queue in the log.
 type storedAt struct {
 	queue model.QueueID
-	ref   engine.Ref
+	ref   logapi.Ref
 	part  uint8
 }
 
@@ -110,7 +110,7 @@ func (q *Queue) takeOutAsDelivered(p model.Position) Entry {
 }
 
 // salvageContinue applies a CmdContinue that follows a gap. If the job's earlier message was in the gap, the command brings the job back.
-func (s *Salvager) salvageContinue(ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (kept int, _ []Effect) {
+func (s *Salvager) salvageContinue(ref logapi.Ref, cmd []byte, r wire.Reader, out []Effect) (kept int, _ []Effect) {
 	c, content := decodeContinue(ref, len(cmd), r)
 	q := s.M.queue(c.Queue)
 	if q == nil || c.Queue >= s.known {
@@ -150,7 +150,7 @@ func (s *Salvager) requeueSteps() {
 
 // salvageSteps applies a CmdFlowAdd that follows a gap. If the flow cannot accept the steps, for example because their dependencies are
 // missing, their messages are parked. They must neither be lost nor run too early.
-func (s *Salvager) salvageSteps(ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (int, []Effect) {
+func (s *Salvager) salvageSteps(ref logapi.Ref, cmd []byte, r wire.Reader, out []Effect) (int, []Effect) {
 	_, messages := flowgraph.DecodeAddition(ref, &r)
 	mustDecode(model.CmdFlowAdd, r.Done())
 	if !slices.ContainsFunc(messages, func(m flowgraph.StepMessage) bool { return m.Queue >= s.known }) {
@@ -168,7 +168,7 @@ func (s *Salvager) salvageSteps(ref engine.Ref, cmd []byte, r wire.Reader, out [
 
 // discardSteps is Discard for the steps that are not in their queues yet, or are kept for a retry. A discarded step fails when it
 // would be released.
-func (s *Salvager) discardSteps(read func(*model.Item) error, lost func(queue string, m *model.Item), free func(engine.Ref)) {
+func (s *Salvager) discardSteps(read func(*model.Item) error, lost func(queue string, m *model.Item), free func(logapi.Ref)) {
 	discard := func(m *flowgraph.StepMessage) {
 		item := model.Item{Entry: model.Entry{Ref: m.Ref, Part: m.Part, Size: m.Size}}
 		if m.Ref != 0 && read(&item) != nil {
@@ -194,8 +194,8 @@ func (q *Queue) HeldSteps() (all []model.Entry) {
 
 // DiscardRecords gives up the values, errors and finished jobs whose commands are not intact, and passes their refs to free. No live job
 // is removed: it repeats a step whose value is lost, as it does one that was in a gap.
-func (s *Salvager) DiscardRecords(intact func(engine.Ref) bool, free func(engine.Ref)) {
-	unlessLost := func(ref engine.Ref) engine.Ref {
+func (s *Salvager) DiscardRecords(intact func(logapi.Ref) bool, free func(logapi.Ref)) {
+	unlessLost := func(ref logapi.Ref) logapi.Ref {
 		if ref == 0 || intact(ref) {
 			return ref
 		}
@@ -214,7 +214,7 @@ func (s *Salvager) DiscardRecords(intact func(engine.Ref) bool, free func(engine
 	}
 }
 
-func (q *Queue) discardHistory(unlessLost relocation, intact func(engine.Ref) bool, free func(engine.Ref)) {
+func (q *Queue) discardHistory(unlessLost relocation, intact func(logapi.Ref) bool, free func(logapi.Ref)) {
 	for _, t := range q.recordTables() {
 		for number, x := range t.Attempts().All {
 			t.SetAttempts(number, x.Attempts.Moved(unlessLost))
@@ -247,7 +247,7 @@ func lostValues(had, has model.Pins) func(string) string {
 	}
 }
 
-func (q *Queue) discardValues(unlessLost func(engine.Ref) engine.Ref) {
+func (q *Queue) discardValues(unlessLost func(logapi.Ref) logapi.Ref) {
 	for number, x := range q.records.Pins().All {
 		left := x.Pins.Moved(unlessLost)
 		if left == x.Pins {

@@ -1,7 +1,7 @@
 package machine
 
 import (
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -70,6 +70,6 @@ func (q *Queue) viewRepaired() func(*sectionWriter) {
 	}
 }
 
-func (*Machine) decodeRepaired(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
+func (*Machine) decodeRepaired(q *Queue, r *wire.Reader, _ func(logapi.Ref)) {
 	q.repaired = repairedBacklog{below: r.Uvarint(), messages: r.Varint(), bytes: r.Varint()}
 }

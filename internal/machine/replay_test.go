@@ -22,7 +22,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -46,7 +46,7 @@ func TestGoldenLogs(t *testing.T) {
 
 // replayGoldenLog adds to followed the rules under which the commands were applied.
 func replayGoldenLog(t *testing.T, snapshot string, lines []string, followed map[machine.Rules]bool) {
-	m, err := machine.DecodeMachine(decodeHex(t, snapshot), func(engine.Ref) {})
+	m, err := machine.DecodeMachine(decodeHex(t, snapshot), func(logapi.Ref) {})
 	require.NoError(t, err)
 	for i, line := range lines {
 		if digest, ok := strings.CutPrefix(line, "state "); ok {
@@ -58,14 +58,14 @@ func replayGoldenLog(t *testing.T, snapshot string, lines []string, followed map
 		require.NoError(t, err)
 		cmd := decodeHex(t, fields[2])
 		followed[m.Rules()] = true
-		require.Equal(t, fields[3], outcomeOf(m, engine.Ref(ref), cmd), "line %d: a command of kind %d has another outcome", i+3, cmd[0])
+		require.Equal(t, fields[3], outcomeOf(m, logapi.Ref(ref), cmd), "line %d: a command of kind %d has another outcome", i+3, cmd[0])
 	}
 	m.Check()
 }
 
 // outcomeOf applies a command, and describes its answer and its effects. It leaves out what a later release may change: the text of an
 // error, the report of a Reconcile, how early the machine asks for a tick, and new fields of Effect.
-func outcomeOf(m *machine.Machine, ref engine.Ref, cmd []byte) string {
+func outcomeOf(m *machine.Machine, ref logapi.Ref, cmd []byte) string {
 	applied, effects := m.Apply(ref, cmd, nil)
 	answer := applied.Answer
 	if answer.Code == machine.AnswerError || model.CommandKind(cmd[0]) == model.CmdReconcile {

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -19,7 +19,7 @@ type stampedQueues struct {
 	m   *Machine
 	ids []model.QueueID
 	now model.Instant
-	ref engine.Ref
+	ref logapi.Ref
 }
 
 func newStampedQueues() *stampedQueues {
@@ -73,7 +73,7 @@ func TestStampsAreStoredOnce(t *testing.T) {
 			switch rapid.IntRange(0, 9).Draw(t, "then") {
 			case 0:
 				snapshot := s.m.AppendTo(nil)
-				restored, err := DecodeMachine(snapshot, func(engine.Ref) {})
+				restored, err := DecodeMachine(snapshot, func(logapi.Ref) {})
 				require.NoError(t, err)
 				require.Equal(t, snapshot, restored.AppendTo(nil))
 				require.Equal(t, *private[int](&s.m.senders, "weight"), *private[int](&restored.senders, "weight"))

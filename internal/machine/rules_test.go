@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
@@ -108,7 +109,7 @@ func TestMachineRulesOnAllReplicas(t *testing.T) {
 		restored := fresh()
 		for i := range 600 {
 			cmd := w.command()
-			want, effects := w.m.Apply(engine.Ref(3+i), cmd, nil)
+			want, effects := w.m.Apply(logapi.Ref(3+i), cmd, nil)
 			w.m.Check()
 			for _, e := range effects {
 				if e.Kind == EffectDeliver {
@@ -117,11 +118,11 @@ func TestMachineRulesOnAllReplicas(t *testing.T) {
 			}
 			states = append(states, w.m.AppendTo(nil))
 			log = append(log, cmd)
-			got, _ := restored.Apply(engine.Ref(3+i), cmd, nil)
+			got, _ := restored.Apply(logapi.Ref(3+i), cmd, nil)
 			require.Equal(t, want, got, "seed %d, command %d", seed, i)
 			require.True(t, bytes.Equal(states[i], restored.AppendTo(nil)), "seed %d, command %d: restored", seed, i)
 			var err error
-			restored, err = DecodeMachine(states[i], func(engine.Ref) {})
+			restored, err = DecodeMachine(states[i], func(logapi.Ref) {})
 			require.NoError(t, err, "seed %d, command %d", seed, i)
 			restored.step = 2
 
@@ -139,7 +140,7 @@ func TestMachineRulesOnAllReplicas(t *testing.T) {
 					prepareFor(early, log[i+j], early.Now)
 				}
 			}
-			early.Apply(engine.Ref(3+i), cmd, nil)
+			early.Apply(logapi.Ref(3+i), cmd, nil)
 			early.Check()
 			require.True(t, bytes.Equal(states[i], early.AppendTo(nil)), "seed %d, command %d: prepared", seed, i)
 		}
@@ -157,7 +158,7 @@ func TestSnapshotOfLaterRules(t *testing.T) {
 	for _, at := range []int{layoutAt, layoutAt + 1} {
 		b := m.AppendTo(nil)
 		b[at] += byte(taggedLayout)
-		_, err := DecodeMachine(b, func(engine.Ref) {})
+		_, err := DecodeMachine(b, func(logapi.Ref) {})
 		require.ErrorIs(t, err, engine.ErrForeignDir)
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
@@ -111,7 +111,7 @@ func (g *schedules) lead(out []Effect) []Effect {
 }
 
 // runSchedule carries out a CmdScheduleRun. It does nothing if the command is about a run that is not the due one, or comes too early.
-func (m *Machine) runSchedule(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
+func (m *Machine) runSchedule(ref logapi.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
 	c := model.DecodeScheduleRun(r)
 	if c.Outcome == model.OutcomeHere {
 		mustDecode(model.CmdScheduleRun, r.Err())
@@ -120,7 +120,7 @@ func (m *Machine) runSchedule(ref engine.Ref, size int, r *wire.Reader, out []Ef
 	}
 	a := m.schedules.find(c.Schedule)
 	if a == nil || a.Due != c.Due || max(c.Due, c.RunAt) > m.Now+a.Wall(m.Offset) || c.Next <= a.LowerBound() {
-		return Applied{Answer: engine.Answer{Code: AnswerStale}}, out
+		return Applied{Answer: logapi.Answer{Code: AnswerStale}}, out
 	}
 	var res Applied
 	if c.Outcome == model.OutcomeHere {

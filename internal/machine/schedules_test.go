@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/topology"
@@ -40,7 +40,7 @@ func everySchedule(t testing.TB) *single {
 func TestScheduleSnapshot(t *testing.T) {
 	s := everySchedule(t)
 	b := s.m.AppendTo(nil)
-	m, err := DecodeMachine(b, func(engine.Ref) {})
+	m, err := DecodeMachine(b, func(logapi.Ref) {})
 	require.NoError(t, err)
 	m.Check()
 	require.Equal(t, b, m.AppendTo(nil))
@@ -67,7 +67,7 @@ func TestScheduleSnapshot(t *testing.T) {
 	} {
 		s := everySchedule(t)
 		corrupt(s.m.schedules.all)
-		_, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+		_, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 		require.Error(t, err, name)
 	}
 }

@@ -14,8 +14,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/topology"
@@ -85,9 +85,9 @@ type script struct {
 	snapshots bool // after each command
 	start     model.Instant
 	now       model.Instant
-	ref       engine.Ref
-	held      map[engine.Ref]int
-	messages  map[engine.Ref]string
+	ref       logapi.Ref
+	held      map[logapi.Ref]int
+	messages  map[logapi.Ref]string
 	consumers map[string]scriptConsumer
 	slots     map[plainTag]model.SlotID
 	out       strings.Builder
@@ -101,8 +101,8 @@ type scriptConsumer struct {
 func newScript(t *testing.T, snapshots bool) *script {
 	s := &script{
 		t: t, m: NewMachine(RoleAll, topology.New(topology.Limits{})),
-		snapshots: snapshots, start: model.Instant(1_700_000_000 * time.Second), held: map[engine.Ref]int{},
-		messages: map[engine.Ref]string{}, consumers: map[string]scriptConsumer{}, slots: map[plainTag]model.SlotID{},
+		snapshots: snapshots, start: model.Instant(1_700_000_000 * time.Second), held: map[logapi.Ref]int{},
+		messages: map[logapi.Ref]string{}, consumers: map[string]scriptConsumer{}, slots: map[plainTag]model.SlotID{},
 	}
 	s.now = s.start
 	s.m.Apply(1, AppendOpen(nil, s.now, false), nil)
@@ -142,8 +142,8 @@ func (s *script) run(text string) string {
 
 // drained checks that nothing is held but by messages that are there.
 func (s *script) drained() {
-	holders := map[engine.Ref]int{}
-	_, err := DecodeMachine(s.m.AppendTo(nil), func(ref engine.Ref) { holders[ref]++ })
+	holders := map[logapi.Ref]int{}
+	_, err := DecodeMachine(s.m.AppendTo(nil), func(ref logapi.Ref) { holders[ref]++ })
 	require.NoError(s.t, err)
 	require.Equal(s.t, holders, s.held, "references to bodies")
 }
@@ -561,7 +561,7 @@ func (s *script) apply(cmd []byte) Applied {
 // snapshot replaces the machine by one that its snapshot makes.
 func (s *script) snapshot() {
 	b := s.m.AppendTo(nil)
-	m, err := DecodeMachine(b, func(engine.Ref) {})
+	m, err := DecodeMachine(b, func(logapi.Ref) {})
 	require.NoError(s.t, err)
 	require.True(s.t, bytes.Equal(b, m.AppendTo(nil)))
 	s.m = m
@@ -694,7 +694,7 @@ func (s *script) show(q *Queue) {
 }
 
 // refused says which queues did not take a message.
-func (s *script) refused(a engine.Answer) {
+func (s *script) refused(a logapi.Answer) {
 	_, refused, err := DecodeRefused(a.Data)
 	require.NoError(s.t, err)
 	for _, no := range refused {

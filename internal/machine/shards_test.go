@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -22,12 +22,12 @@ func TestShardsAfterAGap(t *testing.T) {
 		m := model.Message{RoutingKey: "q", ID: fmt.Sprint(i), GroupID: "key"}
 		cmd := model.AppendMessage(model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, 1), []model.QueueID{9}), &m,
 			model.MessageID{}, nil)
-		s.Apply(uint64(2+i), engine.Ref(2+i), cmd, nil)
+		s.Apply(uint64(2+i), logapi.Ref(2+i), cmd, nil)
 	}
 	home, err := s.M.Topology.RouteMessage(&model.Message{RoutingKey: "q", GroupID: "key"})
 	require.NoError(t, err)
 	require.Equal(t, 20, s.M.Queues[home[0]].Size())
-	again, err := DecodeMachine(s.M.AppendTo(nil), func(engine.Ref) {})
+	again, err := DecodeMachine(s.M.AppendTo(nil), func(logapi.Ref) {})
 	require.NoError(t, err)
 	again.Check()
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -40,7 +40,7 @@ func TestActivationOfNoMachine(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := succession(t)
 			corrupt(s.q)
-			_, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+			_, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 			require.Error(t, err)
 		})
 	}
@@ -48,11 +48,11 @@ func TestActivationOfNoMachine(t *testing.T) {
 	idle.attach(1, 1)
 	idle.attach(2, 0)
 	*private[*ledger.Consumer](&idle.q.consumers, "single", "active") = idle.q.consumers.All()[1]
-	_, err := DecodeMachine(idle.m.AppendTo(nil), func(engine.Ref) {})
+	_, err := DecodeMachine(idle.m.AppendTo(nil), func(logapi.Ref) {})
 	require.Error(t, err, "one who takes is active, and nobody has a delivery")
 	good := succession(t).m.AppendTo(nil)
 	for n := range good {
-		_, err := DecodeMachine(good[:n], func(engine.Ref) {})
+		_, err := DecodeMachine(good[:n], func(logapi.Ref) {})
 		require.Error(t, err, "cut after %d of %d bytes", n, len(good))
 	}
 }
@@ -69,7 +69,7 @@ func TestActivationsAreUsedUp(t *testing.T) {
 	require.Empty(t, s.effects(EffectActive))
 	require.Empty(t, s.effects(EffectDeliver))
 	s.m.Check()
-	m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+	m, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 	require.NoError(t, err)
 	m.Check()
 }

@@ -3,8 +3,8 @@ package machine
 import (
 	"io"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/machine/groups"
@@ -273,7 +273,7 @@ func (v *View) WriteTo(w io.Writer) (n int64, err error) {
 // ReadCopy is ReadMachine for what v has written. The result shares the packed blocks of v, and its trees of delayed messages,
 // optional attributes and last errors.
 func (v *View) ReadCopy(r wire.Reader) (*Machine, error) {
-	return readMachine(r, func(engine.Ref) {}, v)
+	return readMachine(r, func(logapi.Ref) {}, v)
 }
 
 // queueAt returns the section of the queue with an index. If v is nil, the section is empty.
@@ -285,9 +285,9 @@ func (v *View) queueAt(queue int) *queueView {
 }
 
 // relocation translates a ref to the place of the same command in another log. nil leaves refs unchanged.
-type relocation func(engine.Ref) engine.Ref
+type relocation func(logapi.Ref) logapi.Ref
 
-func (to relocation) of(ref engine.Ref) engine.Ref {
+func (to relocation) of(ref logapi.Ref) logapi.Ref {
 	if to == nil {
 		return ref
 	}
@@ -296,11 +296,11 @@ func (to relocation) of(ref engine.Ref) engine.Ref {
 
 // RelocatedView is View for another log, in which the command at a ref of a queue is at to(queue, ref). m must have no unacked messages. to
 // is called whenever the view is written.
-func (m *Machine) RelocatedView(to func(model.QueueID, engine.Ref) engine.Ref) *View {
+func (m *Machine) RelocatedView(to func(model.QueueID, logapi.Ref) logapi.Ref) *View {
 	v := m.View()
 	for i, q := range m.Order {
 		id := q.Def.ID
-		v.queues[i].moved = func(ref engine.Ref) engine.Ref { return to(id, ref) }
+		v.queues[i].moved = func(ref logapi.Ref) logapi.Ref { return to(id, ref) }
 	}
 	return v
 }

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -55,7 +55,7 @@ func everyAccount(t testing.TB) *single {
 func TestSnapshotIsComplete(t *testing.T) {
 	s := everyAccount(t)
 	b := s.m.AppendTo(nil)
-	m, err := DecodeMachine(b, func(engine.Ref) {})
+	m, err := DecodeMachine(b, func(logapi.Ref) {})
 	require.NoError(t, err)
 	m.Check()
 	require.True(t, bytes.Equal(b, m.AppendTo(nil)))
@@ -89,21 +89,21 @@ func withoutWakeEffects(all []Effect) (rest []Effect) {
 func TestSnapshotCut(t *testing.T) {
 	good := everyAccount(t).m.AppendTo(nil)
 	for n := range good {
-		_, err := DecodeMachine(good[:n], func(engine.Ref) {})
+		_, err := DecodeMachine(good[:n], func(logapi.Ref) {})
 		require.Error(t, err, "cut after %d of %d bytes", n, len(good))
 	}
-	_, err := DecodeMachine(append(good[:len(good):len(good)], 0), func(engine.Ref) {})
+	_, err := DecodeMachine(append(good[:len(good):len(good)], 0), func(logapi.Ref) {})
 	require.Error(t, err, "with more behind it")
 	good[0]++
-	_, err = DecodeMachine(good, func(engine.Ref) {})
+	_, err = DecodeMachine(good, func(logapi.Ref) {})
 	require.ErrorContains(t, err, "version 2")
 }
 
 // A snapshot that is read as it comes, in pieces, makes the same machine; one that ends early, or whose source fails, makes none.
 func TestSnapshotStreamed(t *testing.T) {
 	good := everyAccount(t).m.AppendTo(nil)
-	refs := func(all *[]engine.Ref) func(engine.Ref) { return func(r engine.Ref) { *all = append(*all, r) } }
-	var want, got []engine.Ref
+	refs := func(all *[]logapi.Ref) func(logapi.Ref) { return func(r logapi.Ref) { *all = append(*all, r) } }
+	var want, got []logapi.Ref
 	_, err := DecodeMachine(good, refs(&want))
 	require.NoError(t, err)
 	m, err := ReadMachine(wire.NewStreamReader(iotest.OneByteReader(bytes.NewReader(good)), len(good)), refs(&got))
@@ -111,13 +111,13 @@ func TestSnapshotStreamed(t *testing.T) {
 	require.Equal(t, want, got)
 	require.True(t, bytes.Equal(good, m.AppendTo(nil)))
 	for n := range good {
-		_, err := ReadMachine(wire.NewStreamReader(bytes.NewReader(good), n), func(engine.Ref) {})
+		_, err := ReadMachine(wire.NewStreamReader(bytes.NewReader(good), n), func(logapi.Ref) {})
 		require.ErrorIs(t, err, wire.ErrMalformed, "cut after %d of %d bytes", n, len(good))
-		_, err = ReadMachine(wire.NewStreamReader(bytes.NewReader(good[:n]), len(good)), func(engine.Ref) {})
+		_, err = ReadMachine(wire.NewStreamReader(bytes.NewReader(good[:n]), len(good)), func(logapi.Ref) {})
 		require.ErrorIs(t, err, io.ErrUnexpectedEOF, "%d of %d bytes are there", n, len(good))
 	}
 	broken := errors.New("broken")
-	_, err = ReadMachine(wire.NewStreamReader(iotest.ErrReader(broken), len(good)), func(engine.Ref) {})
+	_, err = ReadMachine(wire.NewStreamReader(iotest.ErrReader(broken), len(good)), func(logapi.Ref) {})
 	require.ErrorIs(t, err, broken)
 }
 
@@ -155,7 +155,7 @@ func TestSnapshotCorrupt(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := everyAccount(t)
 			corrupt(s.q)
-			_, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+			_, err := DecodeMachine(s.m.AppendTo(nil), func(logapi.Ref) {})
 			require.Error(t, err)
 		})
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -46,7 +46,7 @@ func TestACopySharesTheDelayedMessages(t *testing.T) {
 	queue := source.Queues[q[0]]
 	due := source.Now + model.Instant(time.Hour)
 	for range messages { // the world would check the whole machine after each command
-		e := Entry{Seq: queue.NextSeq, Ref: engine.Ref(queue.NextSeq), Failures: 1, HasOptional: true}
+		e := Entry{Seq: queue.NextSeq, Ref: logapi.Ref(queue.NextSeq), Failures: 1, HasOptional: true}
 		queue.NextSeq++
 		queue.setOptional(optional{seq: e.Seq, start: due})
 		queue.lastErrors.Put(e.Seq, "x")
@@ -62,7 +62,7 @@ func TestACopySharesTheDelayedMessages(t *testing.T) {
 		require.NoError(t, err)
 		return m, after.TotalAlloc - before.TotalAlloc
 	}
-	_, whole := allocated(func(r wire.Reader) (*Machine, error) { return ReadMachine(r, func(engine.Ref) {}) })
+	_, whole := allocated(func(r wire.Reader) (*Machine, error) { return ReadMachine(r, func(logapi.Ref) {}) })
 	copied, shared := allocated(source.View().ReadCopy)
 	require.Less(t, shared, whole/10)
 	require.Equal(t, state, copied.AppendTo(nil))

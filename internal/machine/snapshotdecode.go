@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/machine/journal"
@@ -52,7 +53,7 @@ func (m *Machine) decodeDeclared(r *wire.Reader, timed bool) (err error) {
 
 // DecodeMachine reads what Machine.AppendTo wrote. It calls keep for each reference to the log. The error matches ErrForeignDir if a
 // newer version wrote the snapshot.
-func DecodeMachine(b []byte, keep func(engine.Ref)) (*Machine, error) {
+func DecodeMachine(b []byte, keep func(logapi.Ref)) (*Machine, error) {
 	return ReadMachine(wire.NewReader(b), keep)
 }
 
@@ -106,12 +107,12 @@ func readHead(r *wire.Reader) (m *Machine, first byte, l layout, err error) {
 }
 
 // ReadMachine is DecodeMachine for the rest of r.
-func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
+func ReadMachine(r wire.Reader, keep func(logapi.Ref)) (*Machine, error) {
 	return readMachine(r, keep, nil)
 }
 
 // readMachine is ReadMachine. source is the view that has written r, or nil.
-func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, error) {
+func readMachine(r wire.Reader, keep func(logapi.Ref), source *View) (*Machine, error) {
 	m, first, l, err := readHead(&r)
 	if err != nil {
 		return nil, err
@@ -151,7 +152,7 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 
 // decode reads a queue up to its sections. It returns the message groups for RestorePositions.
 func (q *Queue) decode(
-	r *wire.Reader, m *Machine, timed bool, l layout, keep func(engine.Ref), source *queueView,
+	r *wire.Reader, m *Machine, timed bool, l layout, keep func(logapi.Ref), source *queueView,
 ) (restored []*groups.Group) {
 	ruled := l >= ruledLayout
 	if ruled {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -16,7 +17,7 @@ type section struct {
 	tag    byte // part of the format; never 0
 	has    func(*Queue) bool
 	view   func(*Queue) func(*sectionWriter) // the result runs on another goroutine, while the machine continues
-	decode func(*Machine, *Queue, *wire.Reader, func(engine.Ref))
+	decode func(*Machine, *Queue, *wire.Reader, func(logapi.Ref))
 }
 
 // The lowest tags that need durableLayout and taggedLayout. Only a machine that follows RulesTaggedState may create the latter.
@@ -59,7 +60,7 @@ func partSection[P any](
 			b := appendTo(of(q), nil)
 			return func(w *sectionWriter) { *w.buf = append(*w.buf, b...) }
 		},
-		decode: func(_ *Machine, q *Queue, r *wire.Reader, _ func(engine.Ref)) { read(of(q), r) },
+		decode: func(_ *Machine, q *Queue, r *wire.Reader, _ func(logapi.Ref)) { read(of(q), r) },
 	}
 }
 
@@ -108,7 +109,7 @@ func (w *sectionWriter) writeAll(views []sectionView) {
 	*w.buf = append(*w.buf, 0)
 }
 
-func (m *Machine) decodeSections(q *Queue, r *wire.Reader, keep func(engine.Ref)) error {
+func (m *Machine) decodeSections(q *Queue, r *wire.Reader, keep func(logapi.Ref)) error {
 	tag := r.Byte()
 	for _, s := range sections {
 		if s.tag != tag || r.Err() != nil {

@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/tagged"
 )
@@ -18,10 +19,10 @@ func TestATaggedSettingMakesTheSnapshotOfAQueueNewer(t *testing.T) {
 		require.Less(t, m.rules, RulesTaggedState)
 		require.Equal(t, taggedLayout, m.layout())
 		snapshot = m.AppendTo(nil)
-		back, err := DecodeMachine(snapshot, func(engine.Ref) {})
+		back, err := DecodeMachine(snapshot, func(logapi.Ref) {})
 		require.NoError(t, err)
 		require.Equal(t, snapshot, back.AppendTo(nil))
 	})
-	_, err := DecodeMachine(snapshot, func(engine.Ref) {})
+	_, err := DecodeMachine(snapshot, func(logapi.Ref) {})
 	require.ErrorIs(t, err, engine.ErrForeignDir)
 }

@@ -3,9 +3,9 @@ package machine
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -21,7 +21,7 @@ func (m *Machine) each(p *model.TransactionPart, yield func(*Queue)) {
 
 // transaction carries out all of a transaction or nothing. The delivery to ack must still be unacked, each message must have at least one
 // existing queue, and all queues must have room. No message is delivered before all have been enqueued.
-func (m *Machine) transaction(ref engine.Ref, x *model.Transaction, out []Effect) (res Applied, _ []Effect) {
+func (m *Machine) transaction(ref logapi.Ref, x *model.Transaction, out []Effect) (res Applied, _ []Effect) {
 	var touched []*Queue
 	var first []uint64 // for each of touched, the number of the first message of this transaction there
 	touch := func(q *Queue) {

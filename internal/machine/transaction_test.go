@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -39,7 +39,7 @@ at +1s
 		m := model.Message{Body: []byte("new"), Priority: row.priority}
 		part := model.AppendMessage(model.AppendTargets(nil, []model.QueueID{c.queue}), &m, model.MessageID{Instance: 1, Number: 2}, nil)
 		res := s.apply(model.AppendTransaction(model.AppendHeader(nil, model.CmdTransaction, s.now), &ack, nil, [][]byte{part}))
-		require.Equal(t, Applied{Answer: engine.Answer{Code: AnswerOK}, Kept: 1}, res)
+		require.Equal(t, Applied{Answer: logapi.Answer{Code: AnswerOK}, Kept: 1}, res)
 		require.Equal(t, row.stay, q.Size(), "%+v", row)
 		require.Equal(t, row.levelOfTheRest, q.ready.Any().Level)
 		require.EqualValues(t, row.evicted, q.Count.Evicted)

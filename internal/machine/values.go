@@ -7,8 +7,8 @@ import (
 	"strings"
 	"unsafe"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/history"
 	"github.com/boursemq/bourse/internal/machine/journal"
 	"github.com/boursemq/bourse/internal/machine/ledger"
@@ -56,7 +56,7 @@ func (q *Queue) usedPins(pins model.Pins, j model.Journal, more string) model.Pi
 	}
 	note(more)
 	j.ChangeValues(note)
-	return pins.Change(func(key model.PinKey, span model.Span) engine.Ref {
+	return pins.Change(func(key model.PinKey, span model.Span) logapi.Ref {
 		if used[key] {
 			return span.Ref
 		}
@@ -184,16 +184,16 @@ func (q *Queue) retainResult(result string, inline int) string {
 // logRefs collects the references to the log that values and histories take and give up during one command. That happens deep inside
 // operations which have no effects at hand. It is not part of the state.
 type logRefs struct {
-	ref  engine.Ref // of the command; 0 if its log would not keep it
+	ref  logapi.Ref // of the command; 0 if its log would not keep it
 	cmd  []byte
 	next int // behind the last value that was found in cmd
 
 	kept  int
-	freed []engine.Ref
+	freed []logapi.Ref
 	later []refBacklog
 }
 
-func (l *logRefs) begin(ref engine.Ref, cmd []byte) {
+func (l *logRefs) begin(ref logapi.Ref, cmd []byte) {
 	l.ref = ref
 	l.cmd = cmd
 	l.next = 0
@@ -270,7 +270,7 @@ type refBacklog interface {
 	// Len returns the number of jobs that are left.
 	Len() int
 	// Pop removes one of them, and appends its references.
-	Pop([]engine.Ref) []engine.Ref
+	Pop([]logapi.Ref) []logapi.Ref
 }
 
 // freedBlocks is a refBacklog for finished jobs.
@@ -289,7 +289,7 @@ func (l *logRefs) freeBlocks(blocks []history.Block) {
 
 func (f *freedBlocks) Len() int { return f.jobs }
 
-func (f *freedBlocks) Pop(refs []engine.Ref) []engine.Ref {
+func (f *freedBlocks) Pop(refs []logapi.Ref) []logapi.Ref {
 	if f.blocks[0].Len() == 0 {
 		f.blocks = f.blocks[1:]
 	}
@@ -312,7 +312,7 @@ type freedResults struct{ all *btree.Tree[storedResult] }
 
 func (f freedResults) Len() int { return btree.Len(f.all) }
 
-func (f freedResults) Pop(refs []engine.Ref) []engine.Ref {
+func (f freedResults) Pop(refs []logapi.Ref) []logapi.Ref {
 	if x, _ := btree.DeleteMin(f.all); x.span.Ref != 0 {
 		refs = append(refs, x.span.Ref)
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -21,9 +21,9 @@ func TestViewIsOfItsMoment(t *testing.T) {
 	const seed = 7
 	r := rand.New(rand.NewPCG(seed, seed))
 	m := NewMachine(RoleAll, topology.New(topology.Limits{}))
-	now, ref := model.Instant(1), engine.Ref(0)
+	now, ref := model.Instant(1), logapi.Ref(0)
 	held := []Effect{} // deliveries without a settlement
-	apply := func(cmd []byte) engine.Answer {
+	apply := func(cmd []byte) logapi.Answer {
 		ref++
 		res, out := m.Apply(ref, cmd, nil)
 		for _, e := range out {

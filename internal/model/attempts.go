@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -153,7 +153,7 @@ func (l Attempts) Spans(yield func(Span) bool) {
 const FailureGone = "(the error is no longer available)"
 
 // Moved returns l with another ref for each failure in the log. The ref 0 gives that text up.
-func (l Attempts) Moved(to func(engine.Ref) engine.Ref) Attempts {
+func (l Attempts) Moved(to func(logapi.Ref) logapi.Ref) Attempts {
 	return l.Change(func(a *Attempt) {
 		if a.Stored.Ref == 0 {
 			return

@@ -1,6 +1,6 @@
 package model
 
-import "github.com/boursemq/bourse/engine"
+import "github.com/boursemq/bourse/internal/logapi"
 
 // Item is a message as a query shows it, without its content.
 type Item struct {
@@ -28,7 +28,7 @@ const BrowseSlots = 4096
 // Entry describes a message without its content: where the log has it, and what has happened to it in its queue.
 type Entry struct {
 	Seq        uint64     // order of arrival in the queue, from 1
-	Ref        engine.Ref // the command in the log that holds the message
+	Ref        logapi.Ref // the command in the log that holds the message
 	Arrived    Instant    // when the message entered the queue
 	Size       uint32     // uncompressed bytes of the command at Ref, or of the message's part of it
 	Deliveries uint32     // how often the message was delivered

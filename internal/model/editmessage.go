@@ -1,7 +1,7 @@
 package model
 
 import (
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -25,7 +25,7 @@ type Change struct {
 	What     ChangeKind
 	Priority uint8      // the new level, for ChangePriority
 	Abort    bool       // for ChangeCancel: also stop the handler that has the message
-	Ref      engine.Ref // for ChangeEdit and ChangeReplay: the content that was read; the command is stale if it has changed
+	Ref      logapi.Ref // for ChangeEdit and ChangeReplay: the content that was read; the command is stale if it has changed
 	To       QueueID    // for ChangeReplayed: the queue that has the message now; 0: unknown. It is encoded in place of Ref.
 	Due      Instant    // for ChangeReschedule: the new time, on the wall clock; not negative. It is encoded in place of Ref.
 }
@@ -76,7 +76,7 @@ func DecodeChange(r *wire.Reader) (c Change) {
 	case ChangeReschedule:
 		c.Due = Instant(r.Uvarint())
 	default:
-		c.Ref = engine.Ref(r.Uvarint())
+		c.Ref = logapi.Ref(r.Uvarint())
 	}
 	if c.What < ChangeCancel || c.What > ChangeReschedule || c.Due < 0 || c.Position.State > StateDying || slot > 1<<31-1 {
 		r.Fail()

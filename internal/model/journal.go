@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -225,7 +225,7 @@ func (j Journal) locate(kind EntryKind, name string, skip int) (e JournalEntry, 
 
 // JobRef identifies a job without its delivery, which Repair cannot rely on behind a gap in the log.
 type JobRef struct {
-	Ref    engine.Ref // of its message, as in Entry
+	Ref    logapi.Ref // of its message, as in Entry
 	Part   uint8
 	Origin uint64 // of its journal
 }

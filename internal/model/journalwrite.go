@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -221,5 +222,5 @@ func (j JobRef) AppendTo(dst []byte) []byte {
 
 // DecodeJobRef reads what JobRef.AppendTo wrote.
 func DecodeJobRef(r *wire.Reader) JobRef {
-	return JobRef{Ref: engine.Ref(r.Uvarint()), Part: r.Byte(), Origin: r.Uint64()}
+	return JobRef{Ref: logapi.Ref(r.Uvarint()), Part: r.Byte(), Origin: r.Uint64()}
 }

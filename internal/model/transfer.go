@@ -1,7 +1,7 @@
 package model
 
 import (
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -11,7 +11,7 @@ type TransferID struct {
 	Kind  TransferKind
 	From  uint64     // a queue, or the hash of the name of a schedule
 	Which uint64     // a message, a batch, or the time of a schedule's run
-	Ref   engine.Ref // of a message that is replayed
+	Ref   logapi.Ref // of a message that is replayed
 }
 
 // TransferKind says what a TransferID refers to.
@@ -35,7 +35,7 @@ func DeadLetterTransfer(queue QueueID, seq uint64) TransferID {
 func (d TransferID) IsDeadLetter() bool { return d.Kind == TransferDeadLetter }
 
 // ReplayTransfer returns the id for the transfer of a replayed message. It is pending as long as the queue holds the message unedited.
-func ReplayTransfer(queue QueueID, number uint64, ref engine.Ref) TransferID {
+func ReplayTransfer(queue QueueID, number uint64, ref logapi.Ref) TransferID {
 	return TransferID{TransferReplay, uint64(queue), number, ref}
 }
 
@@ -66,7 +66,7 @@ type Receipt struct {
 	Source   uint64 // that group
 	Transfer TransferID
 	Queue    QueueID
-	Seen     uint64 // an engine.Entry.Index of the source at which the transfer was pending; in a CmdForget, complete
+	Seen     uint64 // an logapi.Entry.Index of the source at which the transfer was pending; in a CmdForget, complete
 }
 
 // AppendTo appends the receipt as commands and snapshots hold it.
@@ -78,7 +78,7 @@ func (c Receipt) AppendTo(dst []byte) []byte {
 
 // DecodeReceipt reads what Receipt.AppendTo wrote.
 func DecodeReceipt(r *wire.Reader) Receipt {
-	c := Receipt{Source: r.Uvarint(), Transfer: TransferID{TransferKind(r.Byte()), r.Uvarint(), r.Uvarint(), engine.Ref(r.Uvarint())}}
+	c := Receipt{Source: r.Uvarint(), Transfer: TransferID{TransferKind(r.Byte()), r.Uvarint(), r.Uvarint(), logapi.Ref(r.Uvarint())}}
 	c.Queue = QueueID(r.Uvarint())
 	c.Seen = r.Uvarint()
 	if c.Transfer.Kind > TransferRetry {

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"unsafe"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -58,7 +58,7 @@ func EqualValues(a, b string) bool {
 
 // Span is a part of a command in a log. Each Span in the state of a machine holds one reference to its command.
 type Span struct {
-	Ref          engine.Ref // 0: none
+	Ref          logapi.Ref // 0: none
 	Offset, Size uint32
 }
 
@@ -73,7 +73,7 @@ func (s Span) AppendTo(dst []byte) []byte {
 
 // DecodeSpan reads what Span.AppendTo wrote.
 func DecodeSpan(r *wire.Reader) Span {
-	ref := engine.Ref(r.Uvarint())
+	ref := logapi.Ref(r.Uvarint())
 	if ref == 0 {
 		return Span{}
 	}
@@ -121,7 +121,7 @@ func (p Pins) With(handle string, span Span) Pins {
 }
 
 // Change returns p with the ref that change returns for each pin. The ref 0 removes a pin.
-func (p Pins) Change(change func(PinKey, Span) engine.Ref) Pins {
+func (p Pins) Change(change func(PinKey, Span) logapi.Ref) Pins {
 	changed := make([]byte, 0, len(p))
 	for key, span := range p.All {
 		span.Ref = change(key, span)
@@ -138,11 +138,11 @@ func (p Pins) Spans(yield func(Span) bool) {
 }
 
 // Moved is Change by ref.
-func (p Pins) Moved(to func(engine.Ref) engine.Ref) Pins {
-	return p.Change(func(_ PinKey, span Span) engine.Ref { return to(span.Ref) })
+func (p Pins) Moved(to func(logapi.Ref) logapi.Ref) Pins {
+	return p.Change(func(_ PinKey, span Span) logapi.Ref { return to(span.Ref) })
 }
 
 // Valid reports whether p is a whole list.
 func (p Pins) Valid() bool { return p == p.Moved(sameRef) }
 
-func sameRef(ref engine.Ref) engine.Ref { return ref }
+func sameRef(ref logapi.Ref) logapi.Ref { return ref }

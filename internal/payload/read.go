@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/storage"
@@ -47,7 +47,7 @@ func (s *Slab) alloc(n int) []byte {
 // Reader reads messages from a log.
 type Reader struct {
 	Log interface {
-		Read(ref engine.Ref, size int, dst []byte) ([]byte, error)
+		Read(ref logapi.Ref, size int, dst []byte) ([]byte, error)
 	}
 	Store *storage.Log // the log that implements Log, if that is a local one; otherwise nil
 }
@@ -57,7 +57,7 @@ type Reader struct {
 const maxUncheckedReadBytes = 32 << 10
 
 // Read fills m with the message in the command at ref, or in a part of it, and returns its deaths. The body is stored in memory from in.
-func (r *Reader) Read(in *Slab, ref engine.Ref, part uint8, size uint32, m *model.Message) ([]model.Death, error) {
+func (r *Reader) Read(in *Slab, ref logapi.Ref, part uint8, size uint32, m *model.Message) ([]model.Death, error) {
 	var env model.Envelope
 	cmd, err := r.readEnvelope(&env, in, ref, part, size)
 	if err == nil && env.Saved != 0 {
@@ -70,7 +70,7 @@ func (r *Reader) Read(in *Slab, ref engine.Ref, part uint8, size uint32, m *mode
 }
 
 // AppendStored appends the command at ref, or a part of it, for ReadStored in another process.
-func (r *Reader) AppendStored(dst []byte, ref engine.Ref, part uint8) ([]byte, error) {
+func (r *Reader) AppendStored(dst []byte, ref logapi.Ref, part uint8) ([]byte, error) {
 	all, err := r.Log.Read(ref, 0, dst)
 	if err != nil || part == 0 {
 		return all, err
@@ -99,7 +99,7 @@ func ReadStored(in *Slab, stored []byte, part uint8, size uint32, m *model.Messa
 }
 
 // ReadCompressed is like Read, but does not decompress the body.
-func (r *Reader) ReadCompressed(ref engine.Ref, part uint8, size uint32, m *model.Message) (*model.Compressed, []model.Death, error) {
+func (r *Reader) ReadCompressed(ref logapi.Ref, part uint8, size uint32, m *model.Message) (*model.Compressed, []model.Death, error) {
 	var env model.Envelope
 	cmd, err := r.readEnvelope(&env, nil, ref, part, size)
 	if err != nil {
@@ -115,7 +115,7 @@ func (r *Reader) ReadCompressed(ref engine.Ref, part uint8, size uint32, m *mode
 // readEnvelope reads the command at ref, or a part of it, and finds the message in it. The memory is not shared, and has room for the body
 // as it was published. A small message for a consumer is not copied if the log can hand out its memory. The returned slice has room for an
 // id at its end.
-func (r *Reader) readEnvelope(env *model.Envelope, in *Slab, ref engine.Ref, part uint8, size uint32) (cmd []byte, err error) {
+func (r *Reader) readEnvelope(env *model.Envelope, in *Slab, ref logapi.Ref, part uint8, size uint32) (cmd []byte, err error) {
 	if part != 0 {
 		return r.readPart(env, in, ref, part, size)
 	}
@@ -136,7 +136,7 @@ func (r *Reader) readEnvelope(env *model.Envelope, in *Slab, ref engine.Ref, par
 }
 
 // readPart reads a part of a transaction into memory of its own.
-func (r *Reader) readPart(env *model.Envelope, in *Slab, ref engine.Ref, part uint8, size uint32) (b []byte, err error) {
+func (r *Reader) readPart(env *model.Envelope, in *Slab, ref logapi.Ref, part uint8, size uint32) (b []byte, err error) {
 	whole, _ := transactionBuffers.Get().(*[]byte) // The pool holds no other type.
 	defer transactionBuffers.Put(whole)
 	*whole, err = r.Log.Read(ref, 0, (*whole)[:0])

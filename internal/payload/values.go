@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -22,7 +23,7 @@ type LastCommand struct {
 }
 
 type command struct {
-	ref   engine.Ref
+	ref   logapi.Ref
 	bytes []byte
 }
 

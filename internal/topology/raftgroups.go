@@ -5,9 +5,9 @@ import (
 	"math"
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -222,8 +222,8 @@ func (o Outline) Same(other Outline) bool {
 
 // Needs returns what the queues require of each log except the metadata group, by ascending number. The parking queue holds the dead
 // letters and flows of all queues, so it requires as many replicas as any of them.
-func (t *Topology) Needs() []engine.Need {
-	needs, most := make([]engine.Need, len(t.raftGroups)), 0
+func (t *Topology) Needs() []logapi.Need {
+	needs, most := make([]logapi.Need, len(t.raftGroups)), 0
 	for i, g := range t.raftGroups {
 		needs[i].Group = g.number
 	}
@@ -233,7 +233,7 @@ func (t *Topology) Needs() []engine.Need {
 		}
 		i, grouped := t.findGroup(t.Group(q.id))
 		if !grouped {
-			i, needs = len(needs), append(needs, engine.Need{Group: OwnLog(q.id)})
+			i, needs = len(needs), append(needs, logapi.Need{Group: OwnLog(q.id)})
 		}
 		n := &needs[i]
 		if n.Queues == 0 || q.def.Replicas > n.Replicas {
@@ -247,7 +247,7 @@ func (t *Topology) Needs() []engine.Need {
 			n.ShardsOf = append(n.ShardsOf, uint64(t.Sharded(q.def.DeclaredName()).First))
 		}
 	}
-	slices.SortFunc(needs, func(a, b engine.Need) int { return cmp.Compare(a.Group, b.Group) })
+	slices.SortFunc(needs, func(a, b logapi.Need) int { return cmp.Compare(a.Group, b.Group) })
 	needs[0].Replicas = most
 	return needs
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/storage"
 )
@@ -78,7 +79,7 @@ type reserveUser interface {
 
 // grantReserve is called for a proposal that a low disk has refused, and reports whether to propose it again. A handler whose publish fails
 // cannot ack its job, so the backlog would never drain. Its publish therefore counts as a move.
-func (l *Log) grantReserve(p engine.Proposal) bool {
+func (l *Log) grantReserve(p logapi.Proposal) bool {
 	user, ok := p.(reserveUser)
 	if !ok || user.Patience() == nil || !backend.IsForHandler(user.Patience()) || l.local != nil && !l.local.HasReserve() {
 		return false
@@ -92,7 +93,7 @@ const historyTimeout = 10 * time.Second
 
 // awaitHistory has the history of jobs erased, to make room for a proposal that a full disk has refused. It reports whether to propose
 // again.
-func (l *Log) awaitHistory(p engine.Proposal) bool {
+func (l *Log) awaitHistory(p logapi.Proposal) bool {
 	h := &l.env.History
 	caller, waits := p.(storage.Impatient)
 	if freer, ok := p.(storage.Freer); ok && freer.Frees() { // it may be the erasure itself

@@ -1,4 +1,4 @@
-// Package commandlog proposes commands to the log of one replica, and reads messages from that log. It adds to an engine.Log what all
+// Package commandlog proposes commands to the log of one replica, and reads messages from that log. It adds to an logapi.Log what all
 // callers need: a timestamp and a Durability for each command, waiting for the answer, and errors that name the real cause.
 //
 // A proposal may block while the log is full, until the goroutine that applies commands has made room. So the caller must not hold a lock

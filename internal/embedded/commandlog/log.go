@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/brokerenv"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 )
@@ -22,7 +23,7 @@ type Log struct {
 	kind    Kind
 
 	// Open sets these three.
-	engine engine.Log
+	engine logapi.Log
 	local  *localengine.Log
 	reader payload.Reader
 
@@ -71,7 +72,7 @@ func New(env *brokerenv.Env, cluster Cluster, number uint64, kind Kind) *Log {
 }
 
 // Open connects l to the log that the engine has opened. The caller holds the replica lock.
-func (l *Log) Open(log engine.Log) {
+func (l *Log) Open(log logapi.Log) {
 	l.engine = log
 	l.reader.Log = log
 	if local, ok := log.(*localengine.Log); ok {
@@ -103,7 +104,7 @@ func (l *Log) FollowsRules() bool { return l.kind == Stored || l.kind == Local }
 func (l *Log) IsOverlay() bool { return l.kind == Overlay }
 
 // Engine returns the engine's log. Its errors are those of the engine, see OrGone.
-func (l *Log) Engine() engine.Log { return l.engine }
+func (l *Log) Engine() logapi.Log { return l.engine }
 
 // Local returns the engine's log if that is the write-ahead log of a single process, and nil otherwise. A record in such a log can be
 // amended until it is written.
@@ -139,7 +140,7 @@ func (l *Log) Compress(body []byte) *model.Compressed {
 func (l *Log) Reader() *payload.Reader { return &l.reader }
 
 // ReadMessage is payload.Reader.Read, and also sets m.Transient.
-func (l *Log) ReadMessage(in *payload.Slab, ref engine.Ref, part uint8, size uint32, m *model.Message) ([]model.Death, error) {
+func (l *Log) ReadMessage(in *payload.Slab, ref logapi.Ref, part uint8, size uint32, m *model.Message) ([]model.Death, error) {
 	deaths, err := l.reader.Read(in, ref, part, size, m)
 	m.Transient = l.InMemory() && err == nil
 	return deaths, err

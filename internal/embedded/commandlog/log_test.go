@@ -12,17 +12,18 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/embedded/brokerenv"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
 // silentLog keeps the last proposal, and returns err.
 type silentLog struct {
-	engine.Log
-	last engine.Proposal
+	logapi.Log
+	last logapi.Proposal
 	err  error
 }
 
-func (l *silentLog) Propose(p engine.Proposal) error {
+func (l *silentLog) Propose(p logapi.Proposal) error {
 	l.last = p
 	return l.err
 }
@@ -65,7 +66,7 @@ func TestACallLeavesAGroupThatStalls(t *testing.T) {
 		_, pending, err := l.CallUnlessStalled(t.Context(), Lazily, machine.AppendTick)
 		require.ErrorIs(t, err, engine.ErrNoQuorum)
 
-		log.last.Done(engine.Answer{Code: machine.AnswerGone}, nil) // the group is back
+		log.last.Done(logapi.Answer{Code: machine.AnswerGone}, nil) // the group is back
 		late, err := pending.Wait()
 		require.NoError(t, err)
 		require.EqualValues(t, machine.AnswerGone, late.Code)

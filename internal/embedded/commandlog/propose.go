@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -37,7 +38,7 @@ const (
 	LikeAnAck
 )
 
-// proposal is an engine.Proposal whose answer is not needed.
+// proposal is an logapi.Proposal whose answer is not needed.
 type proposal struct {
 	log    *Log
 	how    Durability
@@ -70,13 +71,13 @@ func (p *proposal) Frees() bool {
 	return p.how == DurablyEvenIfFull || p.how == LazilyEvenIfFull || p.how == DurablyEarlyEvenIfFull || p.how == LikeAnAck
 }
 
-func (p *proposal) Done(engine.Answer, error) {}
+func (p *proposal) Done(logapi.Answer, error) {}
 
 // PendingCall is a proposed command whose answer the caller wants.
 type PendingCall struct {
 	proposal
 	ctx         context.Context
-	answer      engine.Answer
+	answer      logapi.Answer
 	err         error
 	done        chan struct{} // closed by Done
 	usesReserve bool
@@ -91,9 +92,9 @@ func (p *PendingCall) Moves() bool { return p.usesReserve || p.proposal.Moves() 
 // Patience implements storage.Impatient.
 func (p *PendingCall) Patience() context.Context { return p.log.env.Guard.Shield(p.ctx) }
 
-// Done implements engine.Proposal. Only the log calls it.
-func (p *PendingCall) Done(a engine.Answer, err error) {
-	p.answer = engine.Answer{Code: a.Code, Data: append([]byte(nil), a.Data...)}
+// Done implements logapi.Proposal. Only the log calls it.
+func (p *PendingCall) Done(a logapi.Answer, err error) {
+	p.answer = logapi.Answer{Code: a.Code, Data: append([]byte(nil), a.Data...)}
 	p.err = err
 	close(p.done)
 }
@@ -102,21 +103,21 @@ func (p *PendingCall) Done(a engine.Answer, err error) {
 func (p *PendingCall) Answered() <-chan struct{} { return p.done }
 
 // Wait returns the answer. If the context of the call ends first, the error matches ErrUnknownOutcome.
-func (p *PendingCall) Wait() (engine.Answer, error) {
+func (p *PendingCall) Wait() (logapi.Answer, error) {
 	if _, known := chans.Await(p.ctx, p.done); !known {
-		return engine.Answer{}, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, p.ctx.Err())
+		return logapi.Answer{}, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, p.ctx.Err())
 	}
 	return p.answer, p.err
 }
 
 // Call proposes a command and waits for the answer.
-func (l *Log) Call(ctx context.Context, how Durability, encode Encoder) (engine.Answer, error) {
+func (l *Log) Call(ctx context.Context, how Durability, encode Encoder) (logapi.Answer, error) {
 	if err := ctx.Err(); err != nil {
-		return engine.Answer{}, err
+		return logapi.Answer{}, err
 	}
 	p, err := l.Begin(ctx, how, encode)
 	if err != nil {
-		return engine.Answer{}, err
+		return logapi.Answer{}, err
 	}
 	return p.Wait()
 }
@@ -139,7 +140,7 @@ func (l *Log) PostAs(how Durability, encode Encoder) error {
 }
 
 // Propose passes p to the engine's log, and its error through OrGone.
-func (l *Log) Propose(p engine.Proposal) error {
+func (l *Log) Propose(p logapi.Proposal) error {
 	err := l.engine.Propose(p)
 	if err != nil && refusedForBytes(err) && l.awaitHistory(p) {
 		err = l.engine.Propose(p)

@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // A Raft group is stalled if it has lost its majority while the rest of the cluster goes on, or if this node is cut off from it. Code that
@@ -61,18 +62,18 @@ func (l *Log) CancelWhenStalled(ctx context.Context, cancel context.CancelCauseF
 
 // CallUnlessStalled is Call, but returns ErrStalled instead of waiting for a stalled group. The command may then still be applied, and
 // pending gets its answer. With any other result pending is nil.
-func (l *Log) CallUnlessStalled(ctx context.Context, how Durability, encode Encoder) (_ engine.Answer, pending *PendingCall, _ error) {
+func (l *Log) CallUnlessStalled(ctx context.Context, how Durability, encode Encoder) (_ logapi.Answer, pending *PendingCall, _ error) {
 	if _, can := l.stalled(); !can || ctx.Err() != nil {
 		a, err := l.Call(ctx, how, encode)
 		return a, nil, err
 	}
 	p, err := l.Begin(ctx, how, encode)
 	if err != nil {
-		return engine.Answer{}, nil, err
+		return logapi.Answer{}, nil, err
 	}
 	for {
 		if l.Stalled() {
-			return engine.Answer{}, p, ErrStalled
+			return logapi.Answer{}, p, ErrStalled
 		}
 		again := make(chan struct{})
 		stop := l.env.Clock.AfterFunc(stallCheckInterval, func() { close(again) })

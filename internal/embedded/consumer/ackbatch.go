@@ -4,9 +4,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -100,7 +100,7 @@ func (rec *ackRecord) Seal(data []byte) {
 	machine.AppendAcks(data[:0], now, rec.consumer.queue.ID, rec.consumer.id, rec.list, rec.room)
 }
 
-func (rec *ackRecord) Done(engine.Answer, error) {
+func (rec *ackRecord) Done(logapi.Answer, error) {
 	if o, _ := rec.consumer.owner(); o.merged.Load() != nil || o.gate.InUse() {
 		for tag := range (machine.AckList{List: rec.list}).All {
 			rec.consumer.deliveryEnded(tag)

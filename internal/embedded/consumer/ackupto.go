@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -68,4 +69,4 @@ func (a *ackUpToProposal) AppendTo(dst []byte) []byte {
 
 func (a *ackUpToProposal) CanWait() bool { return a.consumer.ackCanWait(a.at) }
 
-func (a *ackUpToProposal) Done(engine.Answer, error) { a.consumer.deliveriesEndedUpTo(a.tag) }
+func (a *ackUpToProposal) Done(logapi.Answer, error) { a.consumer.deliveriesEndedUpTo(a.tag) }

@@ -11,16 +11,17 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
 // askedLog hands its proposals to the test.
 type askedLog struct {
-	engine.Log
-	asked chan engine.Proposal
+	logapi.Log
+	asked chan logapi.Proposal
 }
 
-func (l askedLog) Propose(p engine.Proposal) error {
+func (l askedLog) Propose(p logapi.Proposal) error {
 	p.AppendTo(nil)
 	l.asked <- p
 	return nil
@@ -41,7 +42,7 @@ func TestAStateFromBeforeTheQueue(t *testing.T) {
 }
 
 func attachAcross(t *testing.T, replace func(*Set), deleted bool) {
-	r, log := newTestReplica(), askedLog{asked: make(chan engine.Proposal)}
+	r, log := newTestReplica(), askedLog{asked: make(chan logapi.Proposal)}
 	r.log.Open(log)
 	loseQueue := func() {
 		r.state.Look(func(m *machine.Machine) {
@@ -55,7 +56,7 @@ func attachAcross(t *testing.T, replace func(*Set), deleted bool) {
 		if !deleted {
 			r.state.Look(func(m *machine.Machine) { m.Queues[testQueue.ID] = &machine.Queue{} })
 		}
-		attach.Done(engine.Answer{Code: machine.AnswerOK}, nil)
+		attach.Done(logapi.Answer{Code: machine.AnswerOK}, nil)
 	}()
 	c := r.attach(t, 1)
 	synctest.Wait()

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/embedded/brokerenv"
@@ -14,6 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replicastate"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/jobs/suspect"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -89,7 +89,7 @@ type replicaSide struct {
 	gone        error // replaces ErrQueueGone; nil unless the broker deletes the queue for a reason of its own
 	proxy       proxyState
 
-	newestUnsynced engine.Ref // the highest Ref among its deliveries that were not durable; 0 if it is not in Set.unsynced
+	newestUnsynced logapi.Ref // the highest Ref among its deliveries that were not durable; 0 if it is not in Set.unsynced
 }
 
 var (

@@ -3,8 +3,8 @@ package consumer
 import (
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -45,7 +45,7 @@ func (e *extendProposal) Early() bool { return true }
 
 // Done tells the listener if the extension has failed. It does not for a message that was cancelled, because its handler may run to its
 // end.
-func (e *extendProposal) Done(a engine.Answer, err error) {
+func (e *extendProposal) Done(a logapi.Answer, err error) {
 	if e.taken && (err != nil || a.Code != machine.AnswerOK && !e.consumer.Withdrawn(e.ticket).Removed()) {
 		e.consumer.listener.Notify(backend.NotExtended, e.ticket)
 	}

@@ -4,10 +4,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/brokerenv"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replicastate"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -26,7 +26,7 @@ type Feeds struct {
 	timerSet bool // the timer of setTimerLocked is set
 }
 
-// feed implements engine.Feed for one proxy.
+// feed implements logapi.Feed for one proxy.
 type feed struct {
 	// These are fixed.
 	owner   *Feeds
@@ -52,9 +52,9 @@ func NewFeeds(env *brokerenv.Env, log *commandlog.Log, state *replicastate.State
 	return &Feeds{env: env, log: log, state: state}
 }
 
-// Open implements engine.Sharer.Feed. It returns nil if the replica is not open, or is a proxy itself. A replica that is closing still
+// Open implements logapi.Sharer.Feed. It returns nil if the replica is not open, or is a proxy itself. A replica that is closing still
 // feeds proxies, which learn the outcomes of their last acks that way.
-func (fs *Feeds) Open(session uint32, wake func()) engine.Feed {
+func (fs *Feeds) Open(session uint32, wake func()) logapi.Feed {
 	fs.state.Lock()
 	defer fs.state.Unlock()
 	if !fs.log.IsOpen() || fs.state.IsProxy() {

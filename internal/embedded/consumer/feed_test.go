@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -18,7 +18,7 @@ func TestAProxyThatChangesItsHostMissesAndRepeatsNothing(t *testing.T) {
 	host, proxy := openTestReplica(t), newTestReplica()
 	proxy.log.Open(host.log.Engine())
 	proxy.state.SwitchRoleLocked()
-	receive := func(f engine.Feed) { require.NoError(t, proxy.set.Receive(f.Take(true)(nil))) }
+	receive := func(f logapi.Feed) { require.NoError(t, proxy.set.Receive(f.Take(true)(nil))) }
 
 	first := host.feeds.Open(testSession, func() {})
 	receive(first)

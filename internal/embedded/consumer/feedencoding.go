@@ -1,7 +1,7 @@
 package consumer
 
 import (
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -85,7 +85,7 @@ func decodeEffect(r *wire.Reader) machine.Effect {
 		Kind: machine.EffectKind(kind &^ (canWaitBit | crashesBit)), CanWait: kind&canWaitBit != 0, Crashes: crashes, NearLimit: nearLimit,
 		Part: r.Byte(), Level: r.Byte(),
 		Consumer: model.ConsumerID(r.Uvarint()), Tag: r.Uvarint(), Slot: model.SlotID(r.Uvarint()), Seq: r.Uvarint(),
-		Ref: engine.Ref(r.Uvarint()), Size: uint32(r.Uvarint()), Deliveries: uint32(r.Uvarint()), Failures: uint32(r.Uvarint()),
+		Ref: logapi.Ref(r.Uvarint()), Size: uint32(r.Uvarint()), Deliveries: uint32(r.Uvarint()), Failures: uint32(r.Uvarint()),
 		At: model.Instant(r.Uint64()), Arrived: model.Instant(r.Uint64()),
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -74,7 +75,7 @@ func (t *getProposal) Early() bool { return true }
 // Patience implements storage.Impatient.
 func (t *getProposal) Patience() context.Context { return t.consumer.env.Guard.Shield(t.ctx) }
 
-func (t *getProposal) Done(a engine.Answer, err error) {
+func (t *getProposal) Done(a logapi.Answer, err error) {
 	switch {
 	case err != nil:
 		t.err = err

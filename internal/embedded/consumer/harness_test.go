@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replicastate"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
@@ -31,7 +32,7 @@ const testSession = 1
 // testReplica is the least that a Set needs of a replica and of a cluster.
 type testReplica struct {
 	Replica
-	engine.Machine
+	logapi.Machine
 	env    *brokerenv.Env
 	log    *commandlog.Log
 	state  *replicastate.State
@@ -62,7 +63,7 @@ func openTestReplica(t *testing.T, bodies ...string) *testReplica {
 	return r
 }
 
-func (r *testReplica) Apply(bodies engine.Bodies, entries []engine.Entry) {
+func (r *testReplica) Apply(bodies logapi.Bodies, entries []logapi.Entry) {
 	r.state.Lock()
 	defer r.state.Unlock()
 	for i := range entries {

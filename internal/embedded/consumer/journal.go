@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
@@ -51,7 +52,7 @@ func (c *Consumer) Record(ctx context.Context, t backend.Ticket, w model.Journal
 		}
 	}
 	from := c.side(t.Overlay)
-	var a engine.Answer
+	var a logapi.Answer
 	var err error
 	if w.Kind == model.EntryContinued {
 		a, err = c.beginAnew(ctx, t, &w)
@@ -117,17 +118,17 @@ func (c *Consumer) checkValue(ctx context.Context, value string) error {
 }
 
 // beginAnew proposes the message of a delivery with the body of w. The handler may have modified its own copy, so the log provides it.
-func (c *Consumer) beginAnew(ctx context.Context, t backend.Ticket, w *model.JournalWrite) (engine.Answer, error) {
+func (c *Consumer) beginAnew(ctx context.Context, t backend.Ticket, w *model.JournalWrite) (logapi.Answer, error) {
 	from := c.side(t.Overlay)
 	if limit := from.set.env.MaxBodyBytes; len(w.Value) > limit {
-		return engine.Answer{}, engine.Invalid("arguments", "have %d bytes, the limit Options.MaxBodyBytes is %d", len(w.Value), limit)
+		return logapi.Answer{}, engine.Invalid("arguments", "have %d bytes, the limit Options.MaxBodyBytes is %d", len(w.Value), limit)
 	}
 	m, found, err := c.StoredMessage(ctx, t)
 	if errors.Is(err, backend.ErrStaleDelivery) || err == nil && !found {
-		return engine.Answer{Code: machine.AnswerStale}, nil
+		return logapi.Answer{Code: machine.AnswerStale}, nil
 	}
 	if err != nil {
-		return engine.Answer{}, err
+		return logapi.Answer{}, err
 	}
 	m.Message.Body = []byte(w.Value)
 	body := from.log.Compress(m.Message.Body)

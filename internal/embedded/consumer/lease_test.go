@@ -12,15 +12,16 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 type hangingLog struct {
-	engine.Log
+	logapi.Log
 	disk    *diskhealth.Meter
 	resumed <-chan struct{}
 }
 
-func (l hangingLog) Propose(engine.Proposal) error {
+func (l hangingLog) Propose(logapi.Proposal) error {
 	defer l.disk.Begin().End(0)
 	<-l.resumed
 	return engine.ErrClosed

@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -55,7 +56,7 @@ func (c *Consumer) SetPrefetch(ctx context.Context, overlay bool, n, window int3
 	}
 	if err := c.log.Engine().Propose(p); err != nil {
 		p.freeze()
-		p.Done(engine.Answer{}, err)
+		p.Done(logapi.Answer{}, err)
 	}
 	c.acks.fence()
 }
@@ -123,7 +124,7 @@ func (p *prefetchProposal) freeze() {
 // Patience implements storage.Impatient.
 func (p *prefetchProposal) Patience() context.Context { return p.consumer.env.Guard.Shield(p.ctx) }
 
-func (p *prefetchProposal) Done(_ engine.Answer, err error) {
+func (p *prefetchProposal) Done(_ logapi.Answer, err error) {
 	switch {
 	case err == nil:
 		p.consumer.notify(backend.Answered)

@@ -3,8 +3,8 @@ package consumer
 import (
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/outbound"
 	"github.com/boursemq/bourse/internal/payload"
@@ -72,7 +72,7 @@ func (c *Consumer) readAtLeader(in *payload.Slab, d *backend.Delivery, m *model.
 }
 
 // isSequential reports whether the message at ref is close to the one that was read before.
-func (c *Consumer) isSequential(ref engine.Ref) bool {
+func (c *Consumer) isSequential(ref logapi.Ref) bool {
 	const near = 1 << 18 // the size of the blocks of memory that the log hands out
 	here := uint64(ref) / near
 	before := c.lastBlock.Load()

@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/outbound"
 )
@@ -47,7 +48,7 @@ type Replica interface {
 	// FetchFromLeader is Fetch for a host that cannot read its own copy. It gives up after limit, and at once if no other node leads.
 	FetchFromLeader(p Place, size uint32, limit time.Duration) (stored []byte, ok bool)
 	// Reloader returns a function that reads a body again, from the log or from a host.
-	Reloader(ref engine.Ref, part uint8, size uint32) outbound.Reload
+	Reloader(ref logapi.Ref, part uint8, size uint32) outbound.Reload
 
 	// AwaitDeadLetters returns when the dead letters of a queue have been forwarded, when ctx ends, or after an error.
 	AwaitDeadLetters(ctx context.Context, id model.QueueID)
@@ -57,7 +58,7 @@ type Replica interface {
 
 // Place says where a log has a message. It is sent to other nodes, so the names of its fields must not change.
 type Place struct {
-	Ref  engine.Ref
+	Ref  logapi.Ref
 	Part uint8
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -202,12 +203,12 @@ func (p *settleProposal) set(c *Consumer, s *backend.Settlement) {
 
 func (p *settleProposal) AppendTo(dst []byte) []byte { return p.command.AppendTo(dst, p.at) }
 
-// CanWait lets the log of a cluster collect acks, see engine.Proposal.
+// CanWait lets the log of a cluster collect acks, see logapi.Proposal.
 func (p *settleProposal) CanWait() bool {
 	return p.command.Kind == model.SettleAck && p.consumer.ackCanWait(p.at)
 }
 
-func (p *settleProposal) Done(_ engine.Answer, err error) {
+func (p *settleProposal) Done(_ logapi.Answer, err error) {
 	p.report(err)
 	*p = settleProposal{}
 	settleProposals.Put(p)
@@ -236,7 +237,7 @@ func (*syncSettleProposal) CanWait() bool { return false }
 // Patience implements storage.Impatient.
 func (p *syncSettleProposal) Patience() context.Context { return p.consumer.env.Guard.Shield(p.ctx) }
 
-func (p *syncSettleProposal) Done(a engine.Answer, err error) {
+func (p *syncSettleProposal) Done(a logapi.Answer, err error) {
 	p.report(err)
 	switch {
 	case err != nil:
@@ -254,7 +255,7 @@ func (c *Consumer) Requeue(t backend.Ticket) <-chan struct{} {
 	p := &requeueProposal{done: make(chan struct{})}
 	p.set(from, &backend.Settlement{Ticket: t, Verdict: model.SettleRelease, Pause: model.NotStarted})
 	if err := from.log.Engine().Propose(p); err != nil {
-		p.Done(engine.Answer{}, err)
+		p.Done(logapi.Answer{}, err)
 	}
 	return p.done
 }
@@ -265,7 +266,7 @@ type requeueProposal struct {
 	done chan struct{}
 }
 
-func (p *requeueProposal) Done(_ engine.Answer, err error) {
+func (p *requeueProposal) Done(_ logapi.Answer, err error) {
 	c := p.consumer
 	c.leaveGate(p.command.Tag, p.command.Tag)
 	if err != nil {

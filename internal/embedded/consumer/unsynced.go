@@ -3,7 +3,7 @@ package consumer
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // In a single process the machine may deliver a message whose publish is written but not yet fsynced. Such a delivery enters the buffer
@@ -16,7 +16,7 @@ type unsyncedSet struct {
 }
 
 // add records that c has been delivered the message at ref, which is not durable.
-func (u *unsyncedSet) add(c *Consumer, ref engine.Ref) {
+func (u *unsyncedSet) add(c *Consumer, ref logapi.Ref) {
 	if c.inSet.newestUnsynced == 0 {
 		u.consumers = append(u.consumers, c)
 	}
@@ -24,7 +24,7 @@ func (u *unsyncedSet) add(c *Consumer, ref engine.Ref) {
 }
 
 // release wakes the consumers, and forgets those whose deliveries all lie before the first command that is still unsynced.
-func (u *unsyncedSet) release(unsynced engine.Ref) {
+func (u *unsyncedSet) release(unsynced logapi.Ref) {
 	for _, c := range u.consumers {
 		c.wake()
 		if c.inSet.newestUnsynced < unsynced {

@@ -4,15 +4,15 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Apply implements engine.Machine. It runs on the log's goroutine. It passes each command to machine.Machine.Apply, which changes the
+// Apply implements logapi.Machine. It runs on the log's goroutine. It passes each command to machine.Machine.Apply, which changes the
 // queues and returns effects, such as a delivery or a dead letter to forward. runEffectsLocked carries those out.
-func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
+func (r *Replica) Apply(bodies logapi.Bodies, entries []logapi.Entry) {
 	r.State.Lock()
 	m := r.State.MachineLocked()
 	for i := range entries {
@@ -69,7 +69,7 @@ const maxKeptEffects = 1 << 16
 // runEffectsLocked carries out effects. The leader carries out all of them. A follower carries out only those that concern its own storage
 // and its own view of the cluster and, if all nodes take calls, those on consumers. Open in package embedded sets the hooks in env.On that
 // lead to its background workers.
-func (r *Replica) runEffectsLocked(bodies engine.Bodies, effects []machine.Effect) {
+func (r *Replica) runEffectsLocked(bodies logapi.Bodies, effects []machine.Effect) {
 	if r.Arrivals.recordingLocked() {
 		r.Arrivals.recordLocked(effects)
 	}
@@ -150,7 +150,7 @@ func (r *Replica) proposeRest(c machine.Rest) {
 	})
 }
 
-// Lead implements engine.Machine. It may be called before Opened.
+// Lead implements logapi.Machine. It may be called before Opened.
 func (r *Replica) Lead(leading bool) {
 	if leading {
 		r.Leader.win()

@@ -8,12 +8,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
@@ -59,7 +59,7 @@ type BlockedPublish interface {
 }
 
 // Waiter is a publish that waits for room in one queue. It is proposed when there seems to be room, and keeps its place if there is none.
-// It implements engine.Proposal.
+// It implements logapi.Proposal.
 type Waiter struct {
 	// These are fixed.
 	owner       *Backpressure
@@ -98,7 +98,7 @@ func (b *Backpressure) NewWaiter(
 // Patience implements storage.Impatient.
 func (w *Waiter) Patience() context.Context { return w.owner.env.Guard.Shield(w.ctx) }
 
-// AppendTo implements engine.Proposal. It is called while the publish is pinned.
+// AppendTo implements logapi.Proposal. It is called while the publish is pinned.
 func (w *Waiter) AppendTo(dst []byte) []byte {
 	switch now := w.owner.env.Now(); {
 	case w.overtakes:
@@ -112,7 +112,7 @@ func (w *Waiter) AppendTo(dst []byte) []byte {
 	return model.AppendCompressed(dst, w.message, w.body, w.generatedID, nil)
 }
 
-// Durable implements engine.Proposal.
+// Durable implements logapi.Proposal.
 func (w *Waiter) Durable() bool { return true }
 
 // Early implements localengine.Early.
@@ -120,8 +120,8 @@ func (w *Waiter) Early() bool { return true }
 
 var errGaveUp = errtext.Errorf("%w: the caller gave up", backend.ErrQueueFull)
 
-// Done implements engine.Proposal. If the queue is still full, w goes on waiting.
-func (w *Waiter) Done(a engine.Answer, err error) {
+// Done implements logapi.Proposal. If the queue is still full, w goes on waiting.
+func (w *Waiter) Done(a logapi.Answer, err error) {
 	b := w.owner
 	var refusal machine.Refusal
 	if err == nil && a.Code == machine.AnswerFull {
@@ -439,7 +439,7 @@ func (b *Backpressure) proposeBatch(batch []*Waiter) {
 		}
 		w.publish.Unpin()
 		if err != nil {
-			w.Done(engine.Answer{}, err)
+			w.Done(logapi.Answer{}, err)
 			continue
 		}
 		first = false

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -21,24 +21,24 @@ type Backups struct {
 // Cut is the state of a replica at one moment, with a recording of the commands that the replica has applied since. Package export uses
 // those commands to bring the cuts of several Raft groups to the same moment.
 type Cut struct {
-	engine.Pinned
+	logapi.Pinned
 	View *machine.View
 
 	owner  *Backups
 	budget *atomic.Int64 // how many more bytes may be recorded; several cuts may share it
 
 	// The replica lock guards the fields below.
-	recorded []engine.Entry
+	recorded []logapi.Entry
 	broken   bool // the recording has a gap
 }
 
 // recordedEntryBytes is the memory that a recorded command takes in addition to its own bytes.
 const recordedEntryBytes = 128
 
-// Cut captures the state and starts the recording, which breaks off when budget is used up. The log must be an engine.Pinner. The caller
+// Cut captures the state and starts the recording, which breaks off when budget is used up. The log must be an logapi.Pinner. The caller
 // must call Stop and Release.
 func (b *Backups) Cut(budget *atomic.Int64) (_ *Cut, err error) {
-	log, _ := b.log.Engine().(engine.Pinner)
+	log, _ := b.log.Engine().(logapi.Pinner)
 	c := &Cut{owner: b, budget: budget}
 	c.Pinned, err = log.Pin(func() {
 		b.state.Lock()
@@ -54,7 +54,7 @@ func (b *Backups) Cut(budget *atomic.Int64) (_ *Cut, err error) {
 }
 
 // recordLocked adds applied commands to all recordings.
-func (b *Backups) recordLocked(entries []engine.Entry) {
+func (b *Backups) recordLocked(entries []logapi.Entry) {
 	for _, c := range b.recording {
 		c.recordLocked(entries)
 	}
@@ -67,7 +67,7 @@ func (b *Backups) interruptLocked() {
 	}
 }
 
-func (c *Cut) recordLocked(entries []engine.Entry) {
+func (c *Cut) recordLocked(entries []logapi.Entry) {
 	for _, e := range entries {
 		c.broken = c.broken || c.budget.Add(-int64(len(e.Cmd)+recordedEntryBytes)) < 0
 		if c.broken {
@@ -88,7 +88,7 @@ func (c *Cut) Recorded() int {
 }
 
 // Stop ends the recording and returns it. complete is false if it has a gap. Stop may be called more than once.
-func (c *Cut) Stop() (recorded []engine.Entry, complete bool) {
+func (c *Cut) Stop() (recorded []logapi.Entry, complete bool) {
 	b := c.owner
 	b.state.Lock()
 	defer b.state.Unlock()

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/brokerenv"
 	"github.com/boursemq/bourse/internal/embedded/replicastate"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -45,13 +46,13 @@ type servedCut struct {
 type cutRequest struct {
 	ID     uint64
 	Offset int
-	Refs   []engine.Ref
+	Refs   []logapi.Ref
 	Stuck  bool // the writer of the backup has been blocked for a long time
 }
 
 // recording has the results of Cut.Stop.
 type recording struct {
-	Later    []engine.Entry
+	Later    []logapi.Entry
 	Complete bool
 }
 
@@ -76,13 +77,13 @@ var (
 	})
 )
 
-// AnswerPinned implements engine.PinKeeper: it serves the calls about a cut that exists, whatever the role of the replica is now.
+// AnswerPinned implements logapi.PinKeeper: it serves the calls about a cut that exists, whatever the role of the replica is now.
 func (r *Replica) AnswerPinned(ctx context.Context, request []byte) ([]byte, error) {
 	in := wire.NewReader(request)
 	name := in.String()
 	serve, known := hostCallHandlers[name]
 	if !known || !strings.HasPrefix(name, callCut.name+".") {
-		return nil, engine.ErrMoved
+		return nil, logapi.ErrMoved
 	}
 	return serve(r, ctx, in.Rest()), nil
 }
@@ -107,7 +108,7 @@ func newCutCall[R any](name string, f func(*servedCut, cutRequest) (R, error)) h
 	})
 }
 
-// serveCut makes a cut for a proxy, and returns its log index. The proxy has checked that the logs implement engine.Pinner.
+// serveCut makes a cut for a proxy, and returns its log index. The proxy has checked that the logs implement logapi.Pinner.
 func (b *Backups) serveCut(_ context.Context, q cutRequest) (index uint64, _ error) {
 	budget := new(atomic.Int64)
 	budget.Store(remoteRecordingBytes)
@@ -185,12 +186,12 @@ func (s *servedCut) readCommands(q cutRequest) (all [][]byte, _ error) {
 // RemoteCut is a Cut that a proxy reads from one host. Its methods are for one goroutine, and fail with ErrCutLost if that host is gone.
 type RemoteCut struct {
 	env      *Env
-	host     engine.Host
+	host     logapi.Host
 	id       uint64
 	stuck    func() bool
 	released atomic.Bool
 
-	refs      []engine.Ref // all that the machine refers to, ascending
+	refs      []logapi.Ref // all that the machine refers to, ascending
 	readAhead [][]byte     // the commands from refs[first] on
 	first     int
 }
@@ -203,7 +204,7 @@ func (b *Backups) RemoteCut(ctx context.Context, stuck func() bool) (*RemoteCut,
 }
 
 func orCutLost(err error) error {
-	if errors.Is(err, engine.ErrMoved) {
+	if errors.Is(err, logapi.ErrMoved) {
 		return ErrCutLost
 	}
 	return err
@@ -239,7 +240,7 @@ func (c *RemoteCut) Recorded(ctx context.Context) (int, error) {
 }
 
 // Stop calls Cut.Stop at the host.
-func (c *RemoteCut) Stop(ctx context.Context) (recorded []engine.Entry, complete bool, _ error) {
+func (c *RemoteCut) Stop(ctx context.Context) (recorded []logapi.Entry, complete bool, _ error) {
 	r, err := sendCutCall(ctx, c, callCutStop, cutRequest{})
 	return r.Later, r.Complete, err
 }
@@ -255,20 +256,20 @@ func (c *RemoteCut) Machine(ctx context.Context) (*machine.Machine, error) {
 		state = append(state, chunk...)
 		more = len(chunk) > 0
 	}
-	m, err := machine.ReadMachine(wire.NewReader(state), func(ref engine.Ref) { c.refs = append(c.refs, ref) })
+	m, err := machine.ReadMachine(wire.NewReader(state), func(ref logapi.Ref) { c.refs = append(c.refs, ref) })
 	slices.Sort(c.refs)
 	c.refs = slices.Compact(c.refs)
 	return m, err
 }
 
 // Read appends a command that the machine refers to. It reads ahead, since a backup reads the commands in ascending order.
-func (c *RemoteCut) Read(ctx context.Context, ref engine.Ref, dst []byte) ([]byte, error) {
+func (c *RemoteCut) Read(ctx context.Context, ref logapi.Ref, dst []byte) ([]byte, error) {
 	const maxReadAhead = 4096
 	at, known := slices.BinarySearch(c.refs, ref)
 	if known && at >= c.first && at < c.first+len(c.readAhead) {
 		return append(dst, c.readAhead[at-c.first]...), nil
 	}
-	refs := []engine.Ref{ref}
+	refs := []logapi.Ref{ref}
 	if known {
 		refs = c.refs[at:min(at+maxReadAhead, len(c.refs))]
 	}

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/consumer"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/outbound"
 	"github.com/boursemq/bourse/internal/payload"
@@ -51,7 +51,7 @@ func (b *bodyReader) fetch(ctx context.Context, places []consumer.Place, bytes i
 
 // fetchFromLeader calls readStored at the leader, if that is another node.
 func (b *bodyReader) fetchFromLeader(p consumer.Place, size uint32, limit time.Duration) (stored []byte, ok bool) {
-	var leader engine.Host
+	var leader logapi.Host
 	if hosts := b.hosts(); hosts != nil {
 		leader = hosts.Leader()
 	}
@@ -76,7 +76,7 @@ func (b *bodyReader) fetchFromLeader(p consumer.Place, size uint32, limit time.D
 }
 
 // reloader returns a function that reads a body again, from the log or from a host.
-func (b *bodyReader) reloader(ref engine.Ref, part uint8, size uint32) outbound.Reload {
+func (b *bodyReader) reloader(ref logapi.Ref, part uint8, size uint32) outbound.Reload {
 	place := consumer.Place{Ref: ref, Part: part}
 	return func() ([]byte, error) {
 		var m model.Message

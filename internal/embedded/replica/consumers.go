@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/consumer"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/outbound"
 )
@@ -72,7 +72,7 @@ func (f forConsumers) FetchFromLeader(p consumer.Place, size uint32, limit time.
 	return f.r.bodies.fetchFromLeader(p, size, limit)
 }
 
-func (f forConsumers) Reloader(ref engine.Ref, part uint8, size uint32) outbound.Reload {
+func (f forConsumers) Reloader(ref logapi.Ref, part uint8, size uint32) outbound.Reload {
 	return f.r.bodies.reloader(ref, part, size)
 }
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
@@ -39,7 +39,7 @@ func TestSecondBeginOfADraft(t *testing.T) {
 			env.Clock = clock.New(clock.NewManual(time.Unix(0, 0)), nil)
 			m := machine.NewMachine(machine.RoleMetadata, topology.New(topology.Limits{}))
 			r := New(env, MetadataNumber, func() *machine.Machine { return m })
-			apply := func(cmd []byte) engine.Answer {
+			apply := func(cmd []byte) logapi.Answer {
 				r.State.Lock()
 				defer r.State.Unlock()
 				res, _ := m.Apply(1, cmd, nil)

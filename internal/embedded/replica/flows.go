@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -17,7 +18,7 @@ type Flows struct {
 
 	// The replica lock guards these.
 	waits        map[uint64]*flowWait // by the number of the flow, or by outboxWait
-	lastAddition engine.Ref           // the last command that has added steps
+	lastAddition logapi.Ref           // the last command that has added steps
 }
 
 // flowWait has the callers that wait for the same thing.
@@ -61,7 +62,7 @@ func (f *Flows) wakeLocked(key uint64) {
 func (f *Flows) countEnd(e *machine.Effect) { f.env.Meters.EndedFlows[e.Tag].Add(1) }
 
 // storedLocked is called for each command that has stored messages.
-func (f *Flows) storedLocked(e *engine.Entry) {
+func (f *Flows) storedLocked(e *logapi.Entry) {
 	if model.CommandKind(e.Cmd[0]) == model.CmdFlowAdd {
 		f.lastAddition = e.Ref
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -35,7 +36,7 @@ func (b *Browser) StepActivity(req StepActivityRequest) []backend.StepActivity {
 }
 
 func (b *Browser) stepActivity(ctx context.Context, req StepActivityRequest) (all []backend.StepActivity, _ error) {
-	var newest engine.Ref
+	var newest logapi.Ref
 	if !b.state.InQueue(req.Queue, func(q *machine.Queue) {
 		var found []model.StepActivity
 		found, newest = q.StepActivities(req.Flow, req.Run, req.Steps, b.state.NowLocked())

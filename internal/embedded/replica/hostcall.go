@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -61,7 +61,7 @@ func (call hostCall[P, A, R]) do(ctx context.Context, p P, a A) (result R, err e
 		role := c.state.Role()
 		if role.IsProxy() {
 			result, err = call.send(ctx, c.env, c.hosts(), a)
-			if errors.Is(err, engine.ErrMoved) {
+			if errors.Is(err, logapi.ErrMoved) {
 				continue
 			}
 			return result, c.log.OrGone(err)
@@ -74,7 +74,7 @@ func (call hostCall[P, A, R]) do(ctx context.Context, p P, a A) (result R, err e
 }
 
 // send runs the call at host.
-func (call hostCall[P, A, R]) send(ctx context.Context, env *Env, host engine.Host, a A) (result R, _ error) {
+func (call hostCall[P, A, R]) send(ctx context.Context, env *Env, host logapi.Host, a A) (result R, _ error) {
 	encoded, err := host.Ask(env.Guard.Shield(ctx), codec.Append(wire.AppendString(nil, call.name), a))
 	if err != nil {
 		return result, err
@@ -113,7 +113,7 @@ func (call hostCall[P, A, R]) tryUntil(ctx context.Context, p P, a A) (result R,
 }
 
 // hosts returns the way to the hosts of the replica. It is nil if the engine has no proxies.
-func (c *core) hosts() engine.Asker {
-	log, _ := c.log.Engine().(engine.Asker)
+func (c *core) hosts() logapi.Asker {
+	log, _ := c.log.Engine().(logapi.Asker)
 	return log
 }

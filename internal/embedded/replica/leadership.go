@@ -6,10 +6,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/consumer"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -38,7 +38,7 @@ type Leadership struct {
 type leaderWork interface {
 	chooseRules()
 	keepTime()
-	runEffectsLocked(engine.Bodies, []machine.Effect)
+	runEffectsLocked(logapi.Bodies, []machine.Effect)
 	stopTicksLocked()
 }
 
@@ -154,7 +154,7 @@ func (l *Leadership) leadsInLocked(term uint64) bool {
 }
 
 // proposeSession proposes the command that opens a session and sets the machine's clock, and waits for the answer.
-func (l *Leadership) proposeSession(term uint64) (engine.Answer, error) {
+func (l *Leadership) proposeSession(term uint64) (logapi.Answer, error) {
 	if l.log.FollowsRules() {
 		l.replica.chooseRules()
 	}
@@ -250,7 +250,7 @@ func (l *Leadership) setSessionErrLocked(err error) {
 
 // appliedLocked is called after commands, and with no entries after a snapshot. It wakes the goroutines that wait for what they have
 // changed.
-func (l *Leadership) appliedLocked(entries []engine.Entry) {
+func (l *Leadership) appliedLocked(entries []logapi.Entry) {
 	m := l.state.MachineLocked()
 	changed := m.Shared && !l.shared
 	l.shared = l.shared || m.Shared

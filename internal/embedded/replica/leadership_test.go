@@ -13,6 +13,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -20,11 +21,11 @@ import (
 
 // askedLog hands its proposals to the test.
 type askedLog struct {
-	engine.Log
-	asked chan engine.Proposal
+	logapi.Log
+	asked chan logapi.Proposal
 }
 
-func (l askedLog) Propose(p engine.Proposal) error {
+func (l askedLog) Propose(p logapi.Proposal) error {
 	p.AppendTo(nil)
 	l.asked <- p
 	return nil
@@ -61,23 +62,23 @@ func newTestReplica() *Replica {
 
 // The replica wins, loses and wins the leadership, and the second session opens. The late failure of the first must not close it.
 func TestSessionRefusedLate(t *testing.T) {
-	r, log := newTestReplica(), askedLog{asked: make(chan engine.Proposal)}
+	r, log := newTestReplica(), askedLog{asked: make(chan logapi.Proposal)}
 	r.Opened(log)
 	r.Lead(true)
 	first := <-log.asked
 	r.Lead(false)
 	r.Lead(true)
 	second := <-log.asked
-	second.Done(engine.Answer{Code: machine.AnswerNumber + 1}, nil)
+	second.Done(logapi.Answer{Code: machine.AnswerNumber + 1}, nil)
 	require.NoError(t, r.Leader.AwaitServing(context.Background()))
-	first.Done(engine.Answer{}, engine.ErrNotLeader)
+	first.Done(logapi.Answer{}, engine.ErrNotLeader)
 	r.State.WaitForGoroutines()
 	require.NoError(t, r.Leader.AwaitServing(context.Background()))
 }
 
 // Leadership and commands may come before the log is known.
 func TestLeadBeforeOpened(t *testing.T) {
-	r, log := newTestReplica(), askedLog{asked: make(chan engine.Proposal)}
+	r, log := newTestReplica(), askedLog{asked: make(chan logapi.Proposal)}
 	r.Lead(true)
 	r.State.Lock()
 	r.runEffectsLocked(nil, []machine.Effect{{Kind: machine.EffectWake, At: 1}})
@@ -85,7 +86,7 @@ func TestLeadBeforeOpened(t *testing.T) {
 	r.State.Unlock()
 	require.False(t, set, "a tick without a log")
 	r.Opened(log)
-	(<-log.asked).Done(engine.Answer{Code: machine.AnswerNumber + 1}, nil)
+	(<-log.asked).Done(logapi.Answer{Code: machine.AnswerNumber + 1}, nil)
 	require.NoError(t, r.Leader.AwaitServing(context.Background()))
 	r.State.WaitForGoroutines()
 }
@@ -93,7 +94,7 @@ func TestLeadBeforeOpened(t *testing.T) {
 // The command that switches the rules precedes the one that opens the session, and may ask for a tick. After a correction of the clock that
 // tick would undo the correction: messages with DeliverAt would come early, and schedules would skip runs.
 func TestNoTickBeforeTheSession(t *testing.T) {
-	r, log := newTestReplica(), askedLog{asked: make(chan engine.Proposal)}
+	r, log := newTestReplica(), askedLog{asked: make(chan logapi.Proposal)}
 	wakes := func() bool {
 		r.State.Lock()
 		defer r.State.Unlock()
@@ -105,7 +106,7 @@ func TestNoTickBeforeTheSession(t *testing.T) {
 	r.Lead(true)
 	open := <-log.asked
 	require.False(t, wakes())
-	open.Done(engine.Answer{Code: machine.AnswerNumber + 1}, nil)
+	open.Done(logapi.Answer{Code: machine.AnswerNumber + 1}, nil)
 	r.State.WaitForGoroutines()
 	require.True(t, wakes())
 	r.Lead(false)

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -50,7 +50,7 @@ func (lr *LeaseRenewer) RenewAtLeader(ctx context.Context, session uint32, lease
 	if hosts == nil {
 		return false
 	}
-	index, err := uint64(0), error(engine.ErrMoved)
+	index, err := uint64(0), error(logapi.ErrMoved)
 	request := renewalRequest{session, lease}
 	if lr.leader.Elected() {
 		index, err = lr.request(ctx, request)

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/consumer"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -210,7 +210,7 @@ func (lc *LongCommands) preparePurge(ctx context.Context, id model.QueueID) (end
 }
 
 // Purge prepares and proposes the purge of a queue, and returns the answer.
-func (lc *LongCommands) Purge(ctx context.Context, id model.QueueID) (_ engine.Answer, err error) {
+func (lc *LongCommands) Purge(ctx context.Context, id model.QueueID) (_ logapi.Answer, err error) {
 	end := func() {}
 	if lc.state.IsProxy() {
 		_, err = callPreparePurge.do(ctx, lc, id)
@@ -219,7 +219,7 @@ func (lc *LongCommands) Purge(ctx context.Context, id model.QueueID) (_ engine.A
 	}
 	defer end()
 	if err != nil {
-		return engine.Answer{}, err
+		return logapi.Answer{}, err
 	}
 	purge := func(dst []byte, at model.Instant) []byte { return machine.AppendPurge(dst, at, id) }
 	return lc.log.Call(ctx, commandlog.DurablyEvenIfFull, purge)

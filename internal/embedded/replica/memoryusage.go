@@ -1,8 +1,8 @@
 package replica
 
 import (
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -65,8 +65,8 @@ func (a *memoryAccount) addLocked(change model.MemoryUsage) {
 }
 
 // countBodiesLocked reports the change in the memory of bodies, if the engine measures that.
-func (a *memoryAccount) countBodiesLocked(bodies engine.Bodies) {
-	if w, ok := bodies.(engine.Weighed); ok {
+func (a *memoryAccount) countBodiesLocked(bodies logapi.Bodies) {
+	if w, ok := bodies.(logapi.Weighed); ok {
 		before := a.bodies
 		a.bodies = w.Memory()
 		a.addLocked(model.MemoryUsage{Messages: a.bodies - before})
@@ -96,7 +96,7 @@ func (a *memoryAccount) releaseLocked() {
 }
 
 // countCommands tells the keeper of the histories that the log has grown.
-func (a *memoryAccount) countCommands(entries []engine.Entry) {
+func (a *memoryAccount) countCommands(entries []logapi.Entry) {
 	bytes := 0
 	for i := range entries {
 		bytes += len(entries[i].Cmd)

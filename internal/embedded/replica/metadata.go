@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replicastate"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -97,16 +98,16 @@ func (md *Metadata) topology() *topology.Topology {
 	return md.state.MachineLocked().Topology
 }
 
-// The engine finds the following methods on its engine.Machine, so they belong to Replica.
+// The engine finds the following methods on its logapi.Machine, so they belong to Replica.
 
-// Features implements engine.Featured.
+// Features implements logapi.Featured.
 func (r *Replica) Features() []engine.Feature {
 	r.State.Lock()
 	defer r.State.Unlock()
 	return r.State.MachineLocked().Features()
 }
 
-// Shards implements engine.Catalogue: it returns the numbers of all Raft groups that hold queues.
+// Shards implements logapi.Catalogue: it returns the numbers of all Raft groups that hold queues.
 func (r *Replica) Shards() (all []uint64) {
 	t := r.Metadata.topology()
 	for _, plan := range t.Plans() {
@@ -120,10 +121,10 @@ func (r *Replica) Shards() (all []uint64) {
 	return all
 }
 
-// Needs implements engine.Needer.
-func (r *Replica) Needs() []engine.Need { return r.Metadata.topology().Needs() }
+// Needs implements logapi.Needer.
+func (r *Replica) Needs() []logapi.Need { return r.Metadata.topology().Needs() }
 
-// QueuesIn implements engine.QueueLister.
+// QueuesIn implements logapi.QueueLister.
 func (r *Replica) QueuesIn(groups []uint64) (names []string) {
 	if len(groups) == 0 {
 		return nil
@@ -138,7 +139,7 @@ func (r *Replica) QueuesIn(groups []uint64) (names []string) {
 	return slices.Compact(names)
 }
 
-// QueuesAbove implements engine.QueueLister.
+// QueuesAbove implements logapi.QueueLister.
 func (r *Replica) QueuesAbove(replicas int) (names []string) {
 	for def := range r.Metadata.topology().Queues {
 		if def.Replicas > replicas {

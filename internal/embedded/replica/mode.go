@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/consumer"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -49,7 +49,7 @@ type Mode interface {
 
 	// Applied is called for the replica with MetadataNumber: after each batch of commands, and with no entries after a snapshot. It reports
 	// whether the goroutines that wait for a change of the state must check again.
-	Applied(m *machine.Machine, entries []engine.Entry, leading bool) (changed bool)
+	Applied(m *machine.Machine, entries []logapi.Entry, leading bool) (changed bool)
 
 	// IsNew reports whether cmd is a new command, and not one that is being replayed. cmd is nil when the log has just been opened.
 	IsNew(cmd []byte) bool

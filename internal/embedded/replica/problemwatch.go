@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/consumer"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -41,7 +41,7 @@ type problemKey struct {
 
 type jobKey struct {
 	queue model.QueueID
-	ref   engine.Ref
+	ref   logapi.Ref
 	part  uint8
 }
 

@@ -8,12 +8,13 @@ import (
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/embedded/replicastate"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-var _ engine.PinKeeper = (*Replica)(nil)
+var _ logapi.PinKeeper = (*Replica)(nil)
 
-// Visit implements engine.Sharer: the replica becomes a proxy.
+// Visit implements logapi.Sharer: the replica becomes a proxy.
 func (r *Replica) Visit() {
 	r.State.Lock()
 	defer r.State.Unlock()
@@ -29,7 +30,7 @@ func (r *Replica) Visit() {
 	r.Backpressure.admitAllLocked()
 }
 
-// Host implements engine.Sharer: the replica stops being a proxy.
+// Host implements logapi.Sharer: the replica stops being a proxy.
 func (r *Replica) Host() {
 	r.State.Lock()
 	defer r.State.Unlock()
@@ -45,16 +46,16 @@ func (r *Replica) Host() {
 	r.Backpressure.admitAllLocked()
 }
 
-// Session implements engine.Sharer.
+// Session implements logapi.Sharer.
 func (r *Replica) Session() uint32 { return r.env.Mode.NodeSession() }
 
-// Feed implements engine.Sharer, at a host.
-func (r *Replica) Feed(session uint32, wake func()) engine.Feed { return r.feeds.Open(session, wake) }
+// Feed implements logapi.Sharer, at a host.
+func (r *Replica) Feed(session uint32, wake func()) logapi.Feed { return r.feeds.Open(session, wake) }
 
-// Receive implements engine.Sharer, at a proxy.
+// Receive implements logapi.Sharer, at a proxy.
 func (r *Replica) Receive(batch []byte) error { return r.Consumers.Receive(batch) }
 
-// Answer implements engine.Sharer: it serves a host call.
+// Answer implements logapi.Sharer: it serves a host call.
 func (r *Replica) Answer(ctx context.Context, request []byte) ([]byte, error) {
 	in, role := wire.NewReader(request), r.State.Role()
 	name := in.String()
@@ -64,11 +65,11 @@ func (r *Replica) Answer(ctx context.Context, request []byte) ([]byte, error) {
 			engine.ErrOldMember, name)}), nil
 	}
 	if !r.servesSince(role, name) {
-		return nil, engine.ErrMoved
+		return nil, logapi.ErrMoved
 	}
 	out := serve(r, ctx, in.Rest())
 	if !r.servesSince(role, name) { // the reply may come from an empty machine, or be the ErrClosed of this node
-		return nil, engine.ErrMoved
+		return nil, logapi.ErrMoved
 	}
 	return out, nil
 }

@@ -10,13 +10,14 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/consumer"
 	"github.com/boursemq/bourse/internal/embedded/replicastate"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Replica is a log with its state machine. It applies the commands of the log, and passes the effects on to its parts. It implements
-// engine.Machine and engine.Sharer.
+// logapi.Machine and logapi.Sharer.
 type Replica struct {
 	// These are fixed before the first proposal.
 	Log       *commandlog.Log
@@ -102,7 +103,7 @@ func OpenLocal(env *Env, session uint32) *Replica {
 }
 
 // OpenLocalProxy returns an open proxy for the replica that OpenLocal has returned on another node.
-func OpenLocalProxy(env *Env, session uint32, log engine.Asker) *Replica {
+func OpenLocalProxy(env *Env, session uint32, log logapi.Asker) *Replica {
 	r := newLocal(env, session)
 	r.Visit()
 	r.Opened(log)
@@ -164,7 +165,7 @@ func assemble(env *Env, m *machine.Machine, log *commandlog.Log, base *Replica) 
 }
 
 // Opened gives the replica its log, and starts the work that had to wait for it.
-func (r *Replica) Opened(log engine.Log) {
+func (r *Replica) Opened(log logapi.Log) {
 	r.State.Lock()
 	defer r.State.Unlock()
 	r.Log.Open(log)

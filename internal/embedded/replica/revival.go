@@ -3,12 +3,13 @@ package replica
 import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-var _ engine.Revivable = (*Replica)(nil)
+var _ logapi.Revivable = (*Replica)(nil)
 
-// Contents implements engine.Revivable.
+// Contents implements logapi.Revivable.
 func (r *Replica) Contents() (c engine.ReplicaContents) {
 	r.State.Look(func(m *machine.Machine) {
 		c.LastActive = clock.WallTime(m.Now, m.Offset)
@@ -22,8 +23,8 @@ func (r *Replica) Contents() (c engine.ReplicaContents) {
 	return c
 }
 
-// AppendRevival implements engine.Revivable.
+// AppendRevival implements logapi.Revivable.
 func (*Replica) AppendRevival(dst []byte) []byte { return machine.AppendRevival(dst) }
 
-// Superseded implements engine.Revivable.
+// Superseded implements logapi.Revivable.
 func (r *Replica) Superseded() { r.Consumers.Supersede() }

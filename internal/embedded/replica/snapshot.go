@@ -3,14 +3,14 @@ package replica
 import (
 	"io"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/storage"
 )
 
-// Snapshot implements engine.Machine.
+// Snapshot implements logapi.Machine.
 func (r *Replica) Snapshot() (io.WriterTo, error) {
 	r.State.Lock()
 	defer r.State.Unlock()
@@ -27,14 +27,14 @@ func (r *Replica) Redactor() storage.Redactor {
 	return finish()
 }
 
-// Restore implements engine.Machine. The snapshot may skip any number of commands, so every part that follows the machine checks its state
+// Restore implements logapi.Machine. The snapshot may skip any number of commands, so every part that follows the machine checks its state
 // again.
-func (r *Replica) Restore(bodies engine.Bodies, from io.Reader) error {
+func (r *Replica) Restore(bodies logapi.Bodies, from io.Reader) error {
 	input, err := wire.ReaderOf(from)
 	if err != nil {
 		return errtext.Errorf("restore: %w", err)
 	}
-	m, err := machine.ReadMachine(input, func(ref engine.Ref) { bodies.Keep(ref, 1) })
+	m, err := machine.ReadMachine(input, func(ref logapi.Ref) { bodies.Keep(ref, 1) })
 	if err != nil {
 		return errtext.Errorf("restore: %w", err)
 	}

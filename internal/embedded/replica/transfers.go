@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -105,7 +106,7 @@ func (t *Transfers) PassOnRules(ctx context.Context, ofSender machine.Rules) err
 // In a cluster whose nodes all take calls, Send is idempotent, whichever node repeats it. Elsewhere a repeat stores a duplicate.
 func (t *Transfers) Send(
 	ctx context.Context, id model.TransferID, to *Replica, queue model.QueueID, message func([]byte) []byte,
-) (engine.Answer, error) {
+) (logapi.Answer, error) {
 	how := commandlog.Durably
 	if id.IsDeadLetter() { // otherwise rejected messages would keep the disk full
 		how = commandlog.DurablyEvenIfLow
@@ -123,16 +124,16 @@ func (t *Transfers) Send(
 		return sendWithoutReceipt(ctx, how, to, queue, message)
 	}
 	if err := to.Transfers.PassOnRules(ctx, t.state.Rules()); err != nil {
-		return engine.Answer{}, err
+		return logapi.Answer{}, err
 	}
 	for {
 		pending, index, err := t.isPending(ctx, id)
 		if !pending {
-			return engine.Answer{}, cmp.Or(err, ErrNotPending)
+			return logapi.Answer{}, cmp.Or(err, ErrNotPending)
 		}
 		if index != 0 {
 			if to.Log.Stalled() { // otherwise each retry would leave another copy waiting for the group
-				return engine.Answer{}, commandlog.ErrStalled
+				return logapi.Answer{}, commandlog.ErrStalled
 			}
 			receipt := model.Receipt{Source: t.log.Number(), Transfer: id, Queue: queue, Seen: index}
 			a, _, err := to.Log.CallUnlessStalled(ctx, how, func(dst []byte, at model.Instant) []byte {
@@ -143,7 +144,7 @@ func (t *Transfers) Send(
 			}
 		}
 		if _, _, err := t.log.CallUnlessStalled(ctx, commandlog.Lazily, machine.AppendTick); err != nil { // catch up, for a newer index
-			return engine.Answer{}, err
+			return logapi.Answer{}, err
 		}
 	}
 }
@@ -169,7 +170,7 @@ func (t *Transfers) mustNameOrigin(id model.TransferID, to *Replica, queue model
 // sendWithoutReceipt stores a copy by an ordinary publish. Unless the message is a dead letter, a full queue takes it for one.
 func sendWithoutReceipt(
 	ctx context.Context, how commandlog.Durability, to *Replica, queue model.QueueID, message func([]byte) []byte,
-) (engine.Answer, error) {
+) (logapi.Answer, error) {
 	target := []model.QueueID{queue}
 	a, err := to.Log.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
 		return message(model.AppendTargets(model.AppendHeader(dst, model.CmdEnqueue, at), target))
@@ -181,7 +182,7 @@ func sendWithoutReceipt(
 	switch {
 	case err != nil || len(refused) != 1:
 	case refused[0].DeadLettered(): // a retry would make another dead letter
-		return engine.Answer{Code: machine.AnswerOK}, nil
+		return logapi.Answer{Code: machine.AnswerOK}, nil
 	case refused[0].Why == machine.RefusedWaits: // a retry would wait behind the turn of this attempt for ever
 		return to.Log.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
 			return message(model.AppendTargets(machine.AppendBlockedEnqueue(dst, at, refused[0].Turn, true), target))
@@ -221,7 +222,7 @@ func (t *Transfers) SendEventBatch(ctx context.Context, batch *machine.EventBatc
 		if err != nil {
 			return err
 		}
-		a := engine.Answer{Code: machine.AnswerStale}
+		a := logapi.Answer{Code: machine.AnswerStale}
 		if index != 0 {
 			if to.Log.Stalled() { // the queue may be deleted before the next attempt
 				return commandlog.ErrStalled
@@ -263,7 +264,7 @@ func (t *Transfers) sendLocalEvents(ctx context.Context, batch *machine.EventBat
 // readMessages returns the messages of a batch as they are stored. Consecutive messages mostly share a command, which is then read once.
 func (t *Transfers) readMessages(batch *machine.EventBatch) (parts [][]byte, err error) {
 	var cmd []byte
-	var read engine.Ref
+	var read logapi.Ref
 	for ref, n := range batch.Messages {
 		if ref != read {
 			cmd, err = t.log.Engine().Read(ref, 0, cmd[:0])

@@ -13,6 +13,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/offline/export"
 )
 
@@ -25,7 +26,7 @@ func unsupported(verb string) error {
 }
 
 func (m *clusterNode) Compact(ctx context.Context) error {
-	node, ok := m.node.(engine.Compactor)
+	node, ok := m.node.(logapi.Compactor)
 	if !ok {
 		return m.leaderOnly.Compact(ctx)
 	}
@@ -46,7 +47,7 @@ var errRetryBackup = errors.New("this node lags, or Raft groups keep changing: r
 // Backup reads one replica of each Raft group, and proposes nothing. Package export explains how their states are brought to the same
 // moment.
 func (m *clusterNode) Backup(ctx context.Context, w io.Writer) error {
-	if _, ok := m.set.First.Log.Engine().(engine.Pinner); !ok {
+	if _, ok := m.set.First.Log.Engine().(logapi.Pinner); !ok {
 		return m.leaderOnly.Backup(ctx, w)
 	}
 	ctx = m.env.Guard.Shield(ctx)
@@ -93,7 +94,7 @@ func (m *clusterNode) cut(ctx context.Context, all []*replica.Replica, sources [
 	}
 	groups := make([]export.Group, len(all))
 	for i, s := range sources {
-		read := func(ref engine.Ref, dst []byte) ([]byte, error) { return s.Read(ctx, ref, dst) }
+		read := func(ref logapi.Ref, dst []byte) ([]byte, error) { return s.Read(ctx, ref, dst) }
 		groups[i] = export.Group{Number: all[i].Log.Number(), Read: read}
 		groups[i].Index, err = s.Cut(ctx)
 		if err != nil {

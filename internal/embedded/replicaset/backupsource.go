@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/embedded/replicastate"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/offline/export"
 )
@@ -20,9 +20,9 @@ type backupSource interface {
 	CatchUp(ctx context.Context) error
 	Cut(ctx context.Context) (index uint64, _ error)
 	Recorded(ctx context.Context) (int, error)
-	Stop(ctx context.Context) (later []engine.Entry, complete bool, _ error)
+	Stop(ctx context.Context) (later []logapi.Entry, complete bool, _ error)
 	Machine(ctx context.Context) (*machine.Machine, error)
-	Read(ctx context.Context, ref engine.Ref, dst []byte) ([]byte, error)
+	Read(ctx context.Context, ref logapi.Ref, dst []byte) ([]byte, error)
 	Release()
 }
 
@@ -50,14 +50,14 @@ func (w *watchedWriter) isStuck() bool {
 // sourceOf returns the source for a group. budget limits the bytes of commands that the replicas of this node record.
 func sourceOf(ctx context.Context, r *replica.Replica, budget *atomic.Int64, out *watchedWriter) (backupSource, error) {
 	if role := r.State.Role(); !r.State.IsProxy() {
-		log, _ := r.Log.Engine().(engine.Pinner) // all logs of an engine are alike
+		log, _ := r.Log.Engine().(logapi.Pinner) // all logs of an engine are alike
 		return &localSource{Pinner: log, replica: r, role: role, budget: budget, out: out}, nil
 	}
 	return r.Backups.RemoteCut(ctx, out.isStuck)
 }
 
 type localSource struct {
-	engine.Pinner
+	logapi.Pinner
 	replica *replica.Replica
 	role    replicastate.Role
 	budget  *atomic.Int64
@@ -96,7 +96,7 @@ func (s *localSource) watchLocked() {
 
 func (s *localSource) Recorded(context.Context) (int, error) { return s.cut.Recorded(), nil }
 
-func (s *localSource) Stop(context.Context) ([]engine.Entry, bool, error) {
+func (s *localSource) Stop(context.Context) ([]logapi.Entry, bool, error) {
 	later, complete := s.cut.Stop()
 	return later, complete && s.replica.State.Role() == s.role, nil // after a move, the cut may be of an empty machine
 }
@@ -107,7 +107,7 @@ func (s *localSource) Machine(context.Context) (*machine.Machine, error) {
 	return export.Copy(view)
 }
 
-func (s *localSource) Read(_ context.Context, ref engine.Ref, dst []byte) ([]byte, error) {
+func (s *localSource) Read(_ context.Context, ref logapi.Ref, dst []byte) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.released {

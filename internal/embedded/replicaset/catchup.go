@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -38,7 +39,7 @@ func (rs *Set) Stale(r *replica.Replica) bool {
 
 // Leaderless reports whether r is a Raft group that is stalled, or whose leader this node does not know.
 func (rs *Set) Leaderless(r *replica.Replica) bool {
-	node, ok := rs.engine.(engine.Member)
+	node, ok := rs.engine.(logapi.Member)
 	return ok && !r.Log.InMemory() && (node.Leader(r.Log.Number()) == 0 || r.Log.Stalled())
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -24,8 +25,8 @@ import (
 // session.go describes the node's session, clustertime.go the cluster time, and timeofday.go the wall clocks.
 type clusterNode struct {
 	leaderOnly
-	node     engine.Member   // fixed, as are all fields above listening
-	upgrader engine.Upgrader // node, if it implements that interface; nil otherwise
+	node     logapi.Member   // fixed, as are all fields above listening
+	upgrader logapi.Upgrader // node, if it implements that interface; nil otherwise
 	clocks   *clock.Majority
 	startID  uint64        // random; with it, the node gets its session back after its lease has lapsed
 	started  model.Instant // on the scale of Clock.Own
@@ -69,7 +70,7 @@ const (
 	renewAfter   = 5           // a lease is renewed when a fifth of it has passed
 )
 
-func newClusterNode(base leaderOnly, node engine.Member) *clusterNode {
+func newClusterNode(base leaderOnly, node logapi.Member) *clusterNode {
 	m := &clusterNode{
 		leaderOnly: base, node: node, startID: brokerenv.RandomID(), started: base.env.Clock.Own(),
 		receiptCursor: map[uint64]model.Receipt{},
@@ -78,7 +79,7 @@ func newClusterNode(base leaderOnly, node engine.Member) *clusterNode {
 	}
 	m.cutOffs.node = m
 	m.cutOffs.wake = make(chan struct{}, 1)
-	m.upgrader, _ = node.(engine.Upgrader)
+	m.upgrader, _ = node.(logapi.Upgrader)
 	m.clocks = clock.NewMajority(base.env.Clock, func() {
 		chans.Notify(m.clocksChanged)
 		m.wake() // a test's clock may stand still, and then there are no ticks
@@ -151,7 +152,7 @@ func (m *clusterNode) groupsPerNode() int {
 }
 
 func (m *clusterNode) HandOver() {
-	if node, ok := m.node.(engine.Balancer); ok {
+	if node, ok := m.node.(logapi.Balancer); ok {
 		node.HandOver()
 	}
 }

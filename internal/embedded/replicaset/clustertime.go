@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -60,7 +60,7 @@ func (m *clusterNode) noteRoundTrip(proposed model.Instant) {
 }
 
 // callTimed proposes a command without a time to the metadata group, and notes its round trip.
-func (m *clusterNode) callTimed(ctx context.Context, appendTo func(dst []byte) []byte) (engine.Answer, error) {
+func (m *clusterNode) callTimed(ctx context.Context, appendTo func(dst []byte) []byte) (logapi.Answer, error) {
 	proposed := m.env.Clock.Own()
 	a, err := m.set.First.Log.Call(ctx, commandlog.Lazily, func(dst []byte, _ model.Instant) []byte { return appendTo(dst) })
 	if err == nil {
@@ -85,7 +85,7 @@ func (m *clusterNode) reportTime(skew model.Instant) bool {
 	return behind > reportAfter && r.Log.Post(func(dst []byte, _ model.Instant) []byte { return machine.AppendTimeReport(dst, now) }) == nil
 }
 
-func (m *clusterNode) Applied(state *machine.Machine, entries []engine.Entry, leading bool) (changed bool) {
+func (m *clusterNode) Applied(state *machine.Machine, entries []logapi.Entry, leading bool) (changed bool) {
 	if rules := state.Rules(); rules != m.rules {
 		m.rules = rules
 		changed = true
@@ -117,7 +117,7 @@ func (m *clusterNode) Applied(state *machine.Machine, entries []engine.Entry, le
 
 // listen looks for the time of a running cluster in the commands of the metadata group. elected says that this node was just elected and
 // does not lead yet. A command may then have waited for a leader since the start of an outage, so only reports of the time count.
-func (m *clusterNode) listen(entries []engine.Entry, elected bool) {
+func (m *clusterNode) listen(entries []logapi.Entry, elected bool) {
 	for i := range entries {
 		cmd := entries[i].Cmd
 		if machine.KnowsTime(cmd) {

@@ -5,11 +5,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -64,7 +64,7 @@ type groupSession struct {
 }
 
 // applied takes the commands of the metadata group, under its lock.
-func (c *cutOffs) applied(entries []engine.Entry) {
+func (c *cutOffs) applied(entries []logapi.Entry) {
 	for i := range entries {
 		if step, ok := machine.CutOffIn(entries[i].Cmd); ok && !c.node.Joining() {
 			c.mu.Lock()
@@ -207,7 +207,7 @@ func (c *cutOffs) step() model.Instant { return model.Instant(c.node.node.Lease(
 // markIfUnreached tries to catch up with a group. If that fails it returns true, and the group counts as stalled until it is reached.
 func (c *cutOffs) markIfUnreached(r *replica.Replica) bool {
 	m := c.node
-	group, ok := r.Log.Engine().(engine.Follower)
+	group, ok := r.Log.Engine().(logapi.Follower)
 	if !ok {
 		return false
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -91,10 +92,10 @@ func TestTheExpirerDoesNotWaitForOneGroup(t *testing.T) {
 }
 
 // acceptingLog answers each proposal at once.
-type acceptingLog struct{ engine.Log }
+type acceptingLog struct{ logapi.Log }
 
-func (acceptingLog) Propose(p engine.Proposal) error {
-	p.Done(engine.Answer{}, nil)
+func (acceptingLog) Propose(p logapi.Proposal) error {
+	p.Done(logapi.Answer{}, nil)
 	return nil
 }
 

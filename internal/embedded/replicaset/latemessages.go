@@ -12,6 +12,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -123,7 +124,7 @@ func (rs *Set) lifetimeIn(ctx context.Context, r *replica.Replica, id model.Queu
 	if r == nil {
 		return replica.Lifetime{}, nil
 	}
-	if hosts, ok := r.Log.Engine().(engine.Asker); ok && r.State.IsProxy() {
+	if hosts, ok := r.Log.Engine().(logapi.Asker); ok && r.State.IsProxy() {
 		if r.Log.Stalled() && !hosts.Reachable() {
 			return replica.Lifetime{}, commandlog.ErrStalled
 		}

@@ -13,12 +13,13 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-type lostHosts struct{ engine.Asker }
+type lostHosts struct{ logapi.Asker }
 
 func (lostHosts) Reachable() bool { return false }
 
@@ -66,7 +67,7 @@ func TestExpiredDoesNotWaitForLostHosts(t *testing.T) {
 // acceptingHosts is an endingHosts that answers each proposal at once.
 type acceptingHosts struct{ *endingHosts }
 
-func (acceptingHosts) Propose(p engine.Proposal) error { return acceptingLog{}.Propose(p) }
+func (acceptingHosts) Propose(p logapi.Proposal) error { return acceptingLog{}.Propose(p) }
 
 func TestExpectDoesNotWaitForAGroupThatStallsMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

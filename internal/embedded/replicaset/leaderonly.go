@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -37,7 +38,7 @@ func (*leaderOnly) mayBeStale() bool                           { return false }
 
 func (*leaderOnly) BeforeLead(uint64, *machine.Machine) func() bool     { return nil }
 func (*leaderOnly) Lease(uint64, *machine.Machine) time.Duration        { return 0 }
-func (*leaderOnly) Applied(*machine.Machine, []engine.Entry, bool) bool { return false }
+func (*leaderOnly) Applied(*machine.Machine, []logapi.Entry, bool) bool { return false }
 func (*leaderOnly) IsNew(cmd []byte) bool                               { return cmd == nil }
 func (*leaderOnly) Leave(r *replica.Replica)                            { r.Leader.EndSession() }
 
@@ -67,8 +68,8 @@ func (*leaderOnly) LimitClose(context.Context) func() bool { return func() bool 
 func (m *leaderOnly) WallCorrection() model.Instant { return m.env.Clock.Correction() }
 
 func (m *leaderOnly) Health() backend.Health {
-	var r engine.Report
-	if monitor, ok := m.set.engine.(engine.Monitor); ok {
+	var r logapi.Report
+	if monitor, ok := m.set.engine.(logapi.Monitor); ok {
 		r = monitor.Report()
 	}
 	disk := m.env.Disk.Status().State

@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -202,7 +203,7 @@ func targetsOf(cmd []byte) []model.QueueID {
 	return model.DecodeTargets(&r)
 }
 
-func (localOwner) Refusing(a engine.Answer) (ids []model.QueueID) {
+func (localOwner) Refusing(a logapi.Answer) (ids []model.QueueID) {
 	if a.Code != machine.AnswerFull {
 		return nil
 	}
@@ -215,7 +216,7 @@ func (localOwner) Refusing(a engine.Answer) (ids []model.QueueID) {
 	return ids
 }
 
-func (localOwner) Gone() engine.Answer { return engine.Answer{Code: machine.AnswerGone} }
+func (localOwner) Gone() logapi.Answer { return logapi.Answer{Code: machine.AnswerGone} }
 
 func (o localOwner) End(ctx context.Context, ids []model.QueueID) error {
 	t := o.set.env.Routes.Load()

@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/brokerenv"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -85,7 +86,7 @@ func modeOf(rs *Set) Mode {
 		rs.env.Ownership = e.Offsite().Ownership()
 		rs.env.TracesStarts = e.TracesStarts()
 		return &singleProcess{leaderOnly: base, engine: e}
-	case engine.Member:
+	case logapi.Member:
 		rs.env.Disk = diskhealth.OfNode(e)
 		rs.env.FastTransient = direct.Of(e).FastTransient
 		rs.locals.link = direct.Of(e).Link

@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -82,7 +83,7 @@ func (rs *Set) sendUpdates(t *topology.Topology) {
 			u := &queueUpdate{set: rs, def: def, revision: revision, inSteps: r.Queues.EvictsMany(def)}
 			rs.sendRules(r, &def)
 			if err := r.Log.Engine().Propose(u); err != nil {
-				u.Done(engine.Answer{}, err)
+				u.Done(logapi.Answer{}, err)
 			}
 		}
 	}
@@ -114,7 +115,7 @@ func (u *queueUpdate) Durable() bool { return true }
 func (u *queueUpdate) Frees() bool { return true }
 
 // Done does not retry if the replica is closed or led elsewhere: sendUpdates runs again when it is led here.
-func (u *queueUpdate) Done(_ engine.Answer, err error) {
+func (u *queueUpdate) Done(_ logapi.Answer, err error) {
 	u.set.SyncOverlay(u.def.ID)
 	if err != nil && !errors.Is(err, engine.ErrNotLeader) && !errors.Is(err, engine.ErrClosed) {
 		u.set.env.Clock.AfterFunc(openBackoff, u.set.wake)

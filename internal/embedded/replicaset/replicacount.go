@@ -16,7 +16,7 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// replicas calls engine.Placer.Replicas. It returns zeros if the engine is no Placer.
+// replicas calls logapi.Placer.Replicas. It returns zeros if the engine is no Placer.
 func (rs *Set) replicas() (usual, limit int) {
 	if rs.placer == nil {
 		return 0, 0
@@ -24,7 +24,7 @@ func (rs *Set) replicas() (usual, limit int) {
 	return rs.placer.Replicas()
 }
 
-// hosts calls engine.Placer.Hosts. It returns nothing if the engine is no Placer, and for the metadata group, which every node stores.
+// hosts calls logapi.Placer.Hosts. It returns nothing if the engine is no Placer, and for the metadata group, which every node stores.
 func (rs *Set) hosts(group uint64) (nodes []uint64, stalled bool) {
 	if rs.placer == nil || group == replica.MetadataNumber {
 		return nil, false

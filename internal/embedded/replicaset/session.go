@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -208,14 +209,14 @@ func (m *clusterNode) keepAlive(session uint32, asked model.Instant) {
 }
 
 // renew renews a lease. The answer is that of machine.AppendRenewLease.
-func (m *clusterNode) renew(ctx context.Context, session uint32, lease time.Duration) (engine.Answer, error) {
+func (m *clusterNode) renew(ctx context.Context, session uint32, lease time.Duration) (logapi.Answer, error) {
 	if m.renewTogether() {
 		brief, end := m.withTimeout(model.Instant(tickInterval / 2)) // so that a silent leader costs little of the lease
 		defer end()
 		proposed := m.env.Clock.Own() + model.Instant(replica.RenewalWindow)
 		if m.set.First.Leases.RenewAtLeader(brief, session, lease) && ctx.Err() == nil {
 			m.noteRoundTrip(proposed)
-			return engine.Answer{Code: machine.AnswerOK}, nil
+			return logapi.Answer{Code: machine.AnswerOK}, nil
 		}
 	}
 	return m.callTimed(ctx, func(dst []byte) []byte { return machine.AppendRenewLease(dst, session, lease) })

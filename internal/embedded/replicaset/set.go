@@ -13,18 +13,19 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// Set has the replicas of a broker, and knows the replica of each queue. With engine.OneShard all durable queues are in the first replica.
-// With engine.ShardPerQueue the first replica is the metadata group, and followtopology.go opens the others. The broker routes by a
+// Set has the replicas of a broker, and knows the replica of each queue. With logapi.OneShard all durable queues are in the first replica.
+// With logapi.ShardPerQueue the first replica is the metadata group, and followtopology.go opens the others. The broker routes by a
 // topology only when the replicas of all its queues are open.
 type Set struct {
 	env          *replica.Env // fixed, as are all above follower
-	engine       engine.Engine
-	placer       engine.Placer // engine, if it implements that interface; nil otherwise
+	engine       logapi.Engine
+	placer       logapi.Placer // engine, if it implements that interface; nil otherwise
 	Mode         Mode
 	SeparateLogs bool   // the engine is ShardPerQueue, so no queue is in the first replica
 	rerouted     func() // called when the broker routes by another topology
@@ -33,7 +34,7 @@ type Set struct {
 	// First is the replica with replica.MetadataNumber, which has the topology.
 	First    *replica.Replica
 	done     chan struct{}   // closed when run has returned
-	follower engine.Follower // the log of First if other nodes have it too, else nil; set by Start
+	follower logapi.Follower // the log of First if other nodes have it too, else nil; set by Start
 
 	LateMessages    LateMessages
 	queues          replicaMap // with SeparateLogs; each publish reads it
@@ -57,13 +58,13 @@ type Set struct {
 }
 
 // New returns the Set for the engine e, and fills in the rest of env. Nothing is opened before Start.
-func New(env *replica.Env, e engine.Engine, rerouted func()) *Set {
+func New(env *replica.Env, e logapi.Engine, rerouted func()) *Set {
 	rs := &Set{
-		env: env, engine: e, SeparateLogs: e.Placement() == engine.ShardPerQueue, rerouted: rerouted,
+		env: env, engine: e, SeparateLogs: e.Placement() == logapi.ShardPerQueue, rerouted: rerouted,
 		numbers: make(map[uint64]*replica.Replica), done: make(chan struct{}),
 		moved: make(chan struct{}), signal: make(chan struct{}, 1),
 	}
-	rs.placer, _ = e.(engine.Placer)
+	rs.placer, _ = e.(logapi.Placer)
 	rs.locals.set = rs
 	rs.LateMessages.set = rs
 	rs.LateMessages.opened = env.Clock.Own()
@@ -102,7 +103,7 @@ func (rs *Set) Start(ctx context.Context) (err error) {
 		return err
 	}
 	rs.First.Opened(log)
-	rs.follower, _ = log.(engine.Follower)
+	rs.follower, _ = log.(logapi.Follower)
 	rs.Mode.start()
 	if err := rs.Mode.awaitServing(ctx, rs.First); err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -18,7 +19,7 @@ const maxBusiest = 10
 func (m *clusterNode) AddStats(stats *backend.Stats, now model.Instant) {
 	node, first := m.node, m.set.First
 	c := backend.ClusterStats{Node: node.Node(), Leader: node.Leader(first.Log.Number())}
-	if monitor, ok := node.(engine.Monitor); ok {
+	if monitor, ok := node.(logapi.Monitor); ok {
 		report := monitor.Report()
 		c.Members = report.Members
 		c.Problems = report.Problems
@@ -62,7 +63,7 @@ func (m *clusterNode) AddStats(stats *backend.Stats, now model.Instant) {
 // namesOf returns what messages call some nodes.
 func (m *clusterNode) namesOf(nodes ...uint64) (all []string) {
 	var names engine.NodeNames
-	if monitor, ok := m.node.(engine.Monitor); ok {
+	if monitor, ok := m.node.(logapi.Monitor); ok {
 		names = engine.NamesOf(monitor.Report().Members)
 	}
 	for _, node := range nodes {
@@ -185,9 +186,9 @@ func divide(queues []*machine.Queue, before, byQueue map[model.QueueID]queueTraf
 	}
 }
 
-// progress calls engine.Balancer.Progress. It returns zeros if the engine is no Balancer.
+// progress calls logapi.Balancer.Progress. It returns zeros if the engine is no Balancer.
 func (m *clusterNode) progress(r *replica.Replica) (load float64, lag uint64) {
-	if balancer, ok := m.node.(engine.Balancer); ok {
+	if balancer, ok := m.node.(logapi.Balancer); ok {
 		return balancer.Progress(r.Log.Number())
 	}
 	return 0, 0

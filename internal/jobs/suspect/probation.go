@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -28,7 +28,7 @@ const (
 // Message identifies the message of a suspect across its deliveries.
 type Message struct {
 	Queue   model.QueueID
-	Ref     engine.Ref
+	Ref     logapi.Ref
 	Part    uint8
 	Overlay bool
 }

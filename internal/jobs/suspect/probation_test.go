@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -30,7 +30,7 @@ func TestASuspectThatComesBackEarlyIsStarted(t *testing.T) {
 	require.False(t, p.Postpones(Message{Ref: 1}, oneSecond, 53*oneSecond))
 	require.True(t, p.Postpones(Message{Ref: 1}, oneSecond, 55*oneSecond))
 	require.True(t, p.Postpones(Message{Ref: 2}, oneSecond, 53*oneSecond))
-	for ref := range engine.Ref(3 * maxPostponed) {
+	for ref := range logapi.Ref(3 * maxPostponed) {
 		p.NotePostponed(Message{Ref: ref}, 0)
 		require.LessOrEqual(t, len(p.postponed), maxPostponed)
 	}

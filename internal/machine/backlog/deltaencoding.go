@@ -1,7 +1,7 @@
 package backlog
 
 import (
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -72,7 +72,7 @@ func decodeDelta(r *wire.Reader, before *Entry) Entry {
 	if what&deltaSeq != 0 {
 		e.Seq = before.Seq + r.Uvarint()
 	}
-	e.Ref = before.Ref + engine.Ref(r.Varint())
+	e.Ref = before.Ref + logapi.Ref(r.Varint())
 	if what&deltaArrived != 0 {
 		e.Arrived += model.Instant(r.Varint())
 	}
@@ -108,7 +108,7 @@ func applyDelta(b []byte, at int, e *Entry) int {
 		e.Seq++
 	}
 	v, at = uvarintAt(b, at)
-	e.Ref += engine.Ref(unzigzag(v))
+	e.Ref += logapi.Ref(unzigzag(v))
 	if what&deltaArrived != 0 {
 		v, at = uvarintAt(b, at)
 		e.Arrived += model.Instant(unzigzag(v))

@@ -3,8 +3,8 @@ package backlog
 import (
 	"math"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -13,7 +13,7 @@ import (
 // that millions of messages fit into memory.
 type Entry struct {
 	Seq         uint64        // order of arrival in this queue, from 1
-	Ref         engine.Ref    // the command in the log that holds the message
+	Ref         logapi.Ref    // the command in the log that holds the message
 	Arrived     model.Instant // when it entered this queue
 	Size        uint32        // uncompressed bytes of the command at Ref, or of its part of that command
 	Deliveries  uint32        // times it was delivered
@@ -50,7 +50,7 @@ func (e *Entry) Pack(rank uint64) btree.Columns {
 func Unpack(c *btree.Columns) Entry {
 	small := c[7]
 	return Entry{
-		Seq: c[1], Ref: engine.Ref(c[2]), Arrived: model.Instant(c[3]), Size: uint32(c[4]), Deliveries: uint32(c[5]), Failures: uint32(c[6]),
+		Seq: c[1], Ref: logapi.Ref(c[2]), Arrived: model.Instant(c[3]), Size: uint32(c[4]), Deliveries: uint32(c[5]), Failures: uint32(c[6]),
 		Part: uint8(small >> 10), Level: uint8(small >> 2), HasOptional: small&1 != 0, Counted: small&2 != 0,
 	}
 }
@@ -71,7 +71,7 @@ func AppendEntry(dst []byte, e *Entry) []byte {
 
 // DecodeEntry reads what AppendEntry wrote, for a queue with that many levels.
 func DecodeEntry(r *wire.Reader, levels int) Entry {
-	e := Entry{Seq: r.Uvarint(), Ref: engine.Ref(r.Uvarint()), Arrived: model.Instant(r.Varint()), Size: model.DecodeUint32(r)}
+	e := Entry{Seq: r.Uvarint(), Ref: logapi.Ref(r.Uvarint()), Arrived: model.Instant(r.Varint()), Size: model.DecodeUint32(r)}
 	deliveries := r.Uvarint()
 	if deliveries>>2 > math.MaxUint32 {
 		r.Fail()

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
@@ -28,9 +28,9 @@ func bySeqOrder(a, b Entry) int { return cmp.Compare(a.Seq, b.Seq) }
 // drawnEntry is an entry that looks like one of a log, and now and then not. It is the same for the same seq.
 func drawnEntry(seq uint64) Entry {
 	n := route.Mix64(seq)
-	e := Entry{Seq: seq, Ref: engine.Ref(seq * 1100), Arrived: model.Instant(1<<60 + seq*n%3*5000), Size: uint32(seq % 7)}
+	e := Entry{Seq: seq, Ref: logapi.Ref(seq * 1100), Arrived: model.Instant(1<<60 + seq*n%3*5000), Size: uint32(seq % 7)}
 	if n>>8%16 == 0 {
-		e.Ref = engine.Ref(n)
+		e.Ref = logapi.Ref(n)
 		e.Arrived = model.Instant(n << 1)
 		e.Size = uint32(n)
 	}
@@ -79,7 +79,7 @@ func TestDeltaEncoding(t *testing.T) {
 			seq += rapid.SampledFrom([]uint64{1, 1, 1, 2, 127, 128, 129, 1 << 40}).Draw(t, "step")
 			e := drawnEntry(seq)
 			if rapid.IntRange(0, 9).Draw(t, "odd") == 0 {
-				e.Ref = engine.Ref(rapid.Uint64().Draw(t, "ref"))
+				e.Ref = logapi.Ref(rapid.Uint64().Draw(t, "ref"))
 				e.Size = rapid.Uint32().Draw(t, "size")
 				e.Arrived = model.Instant(rapid.Int64().Draw(t, "arrived"))
 				e.Deliveries = rapid.Uint32().Draw(t, "deliveries")
@@ -180,7 +180,7 @@ func TestPackedMemory(t *testing.T) {
 	r := New(1)
 	r.shape = fullShape
 	for seq := range uint64(n) {
-		r.Push(&Entry{Seq: seq + 1, Ref: engine.Ref(seq * 1100), Arrived: model.Instant(1<<60 + seq*20_000), Size: 1024, Level: 0})
+		r.Push(&Entry{Seq: seq + 1, Ref: logapi.Ref(seq * 1100), Arrived: model.Instant(1<<60 + seq*20_000), Size: 1024, Level: 0})
 	}
 	each := float64(int64(heap()-before)) / n
 	require.Less(t, each, 9.0, "bytes of a message")

@@ -3,13 +3,13 @@ package backlog
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
 // Write appends the messages to buf for a snapshot. Unless moved is nil, it translates each ref to another log. After each message or
 // packed block, Write calls room, which returns the buffer to continue with, and whether to continue.
-func (v View) Write(buf []byte, moved func(engine.Ref) engine.Ref, room func([]byte) ([]byte, bool)) []byte {
+func (v View) Write(buf []byte, moved func(logapi.Ref) logapi.Ref, room func([]byte) ([]byte, bool)) []byte {
 	levels := 0
 	for i := range v.levels {
 		if v.levels[i].n > 0 {

@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -33,7 +34,7 @@ func (a *Addition) fingerprint(i int) uint64 {
 }
 
 // DecodeAddition reads the CmdFlowAdd at ref, and returns a message for each of its steps. r is behind the header.
-func DecodeAddition(ref engine.Ref, r *wire.Reader) (a Addition, messages []StepMessage) {
+func DecodeAddition(ref logapi.Ref, r *wire.Reader) (a Addition, messages []StepMessage) {
 	head := wire.NewReader(r.Bytes())
 	a.Flow = head.String()
 	a.Name = head.String()

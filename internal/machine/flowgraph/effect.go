@@ -1,7 +1,7 @@
 package flowgraph
 
 import (
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -21,7 +21,7 @@ const (
 // Effect is something that has happened in a Graph and that the broker must learn of.
 type Effect struct {
 	Kind EffectKind
-	Ref  engine.Ref
+	Ref  logapi.Ref
 	Flow uint64
 	ID   string
 

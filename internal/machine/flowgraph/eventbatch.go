@@ -3,7 +3,7 @@ package flowgraph
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -39,7 +39,7 @@ func (p *EventBatch) TransferID() model.TransferID {
 }
 
 // Messages yields the place in the log of each step message in p.
-func (p *EventBatch) Messages(yield func(ref engine.Ref, part uint8) bool) {
+func (p *EventBatch) Messages(yield func(ref logapi.Ref, part uint8) bool) {
 	for i := range p.events {
 		if n := &p.events[i]; n.Kind == EventRelease && !yield(n.Message.Ref, n.Message.Part) {
 			return
@@ -102,7 +102,7 @@ func (s *State) outboxWith(number uint64) *Outbox {
 
 // Delivered drops a batch that its destination has stored, and calls free with the ref of each step message in it. It returns false if
 // there is no such batch. s may be nil.
-func (s *State) Delivered(number uint64, free func(engine.Ref)) bool {
+func (s *State) Delivered(number uint64, free func(logapi.Ref)) bool {
 	o := s.outboxWith(number)
 	if o == nil {
 		return false
@@ -120,7 +120,7 @@ func (s *State) Delivered(number uint64, free func(engine.Ref)) bool {
 }
 
 // DecodeEventBatch reads the CmdEventBatch at ref, and also returns how many of its events release a step. r is behind the header.
-func DecodeEventBatch(ref engine.Ref, r *wire.Reader) (c model.Receipt, events []Event, steps int) {
+func DecodeEventBatch(ref logapi.Ref, r *wire.Reader) (c model.Receipt, events []Event, steps int) {
 	head := wire.NewReader(r.Bytes())
 	c = model.DecodeReceipt(&head)
 	events = make([]Event, min(head.Count(smallestEvent), maxBatchEvents))

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -68,7 +68,7 @@ func (p *pair) run() {
 func (p *pair) drain(s *State, deliver func(*Event)) {
 	for _, o := range s.Outboxes() {
 		if o.CanDrain() {
-			s.Drain(now, o, false, deliver, func(engine.Ref) {})
+			s.Drain(now, o, false, deliver, func(logapi.Ref) {})
 		}
 	}
 }
@@ -131,7 +131,7 @@ func TestAnOutboxHasOneBatchOnItsWay(t *testing.T) {
 	require.True(t, ok)
 	freed := 0
 	for _, want := range []bool{true, false} {
-		require.Equal(t, want, p.parking.Delivered(batch.TransferID().Which, func(engine.Ref) { freed++ }))
+		require.Equal(t, want, p.parking.Delivered(batch.TransferID().Which, func(logapi.Ref) { freed++ }))
 	}
 	require.Equal(t, 2, freed)
 	require.True(t, o.CanDrain())
@@ -148,7 +148,7 @@ func TestSnapshotOfAState(t *testing.T) {
 	for id, s := range map[model.QueueID]*State{model.ParkingID: &p.parking, stepQueue: &p.queue} {
 		var again State
 		r := wire.NewReader(encode(s))
-		again.Decode(&r, id, 4, false, func(engine.Ref) {})
+		again.Decode(&r, id, 4, false, func(logapi.Ref) {})
 		require.NoError(t, r.Done())
 		again.Check(func(number uint64) bool { return number == 2 || number == 3 })
 		require.Equal(t, encode(s), encode(&again))

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -67,7 +67,7 @@ func (s *State) send(to model.QueueID, n Event) {
 
 // undeliverable reports whether an event must be dropped. If the event releases a step, that step ends, and its message is freed
 // unless the flow keeps it.
-func (s *State) undeliverable(now model.Instant, n *Event, to model.QueueID, lost bool, free func(engine.Ref)) bool {
+func (s *State) undeliverable(now model.Instant, n *Event, to model.QueueID, lost bool, free func(logapi.Ref)) bool {
 	if n.Kind != EventRelease {
 		return lost
 	}
@@ -135,7 +135,7 @@ func (s *State) ThawAll() {
 // If the destination is in the same machine, Drain passes up to Quantum events to deliver, or drops them if gone says that the destination
 // was deleted. If deliver is nil, Drain freezes them as a batch for another Raft group, and frozen reports whether there is one. free gets
 // the ref of each step message that is dropped.
-func (s *State) Drain(now model.Instant, o *Outbox, gone bool, deliver func(*Event), free func(engine.Ref)) (did int, frozen bool) {
+func (s *State) Drain(now model.Instant, o *Outbox, gone bool, deliver func(*Event), free func(logapi.Ref)) (did int, frozen bool) {
 	most := maxBatchEvents
 	if deliver != nil {
 		most = Quantum

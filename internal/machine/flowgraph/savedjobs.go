@@ -3,8 +3,8 @@ package flowgraph
 import (
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -15,7 +15,7 @@ import (
 // SavedJob is what a queue needs to enqueue a step again. It holds a reference to its record.
 type SavedJob struct {
 	Number  uint64 // that its message had
-	Ref     engine.Ref
+	Ref     logapi.Ref
 	TTL     time.Duration
 	ReadyAt model.Instant // the end of its first delay or of its suspension; 0: it has neither
 
@@ -57,7 +57,7 @@ func (s *State) Restored(asked *Event, loss model.LetterLoss) {
 }
 
 // SavedRefs returns the refs of the saved jobs. s may be nil.
-func (s *State) SavedRefs() (refs []engine.Ref) {
+func (s *State) SavedRefs() (refs []logapi.Ref) {
 	if s != nil {
 		for j := range btree.All(s.saved) {
 			if j.Ref != 0 {

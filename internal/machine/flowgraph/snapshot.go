@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -38,7 +38,7 @@ const checkedGraph = math.MaxUint64
 func (g *Graph) Checked() bool { return g != nil && (g.broker != model.FlowBroker{} || g.resumed != 0) }
 
 // ref translates a ref to the log that the snapshot is for. It leaves 0 unchanged, which stands for a corrupt message.
-func (w *writer) ref(ref engine.Ref) uint64 {
+func (w *writer) ref(ref logapi.Ref) uint64 {
 	if ref != 0 && w.moved != nil {
 		ref = w.moved(ref)
 	}
@@ -73,14 +73,14 @@ func appendNumbers(dst []byte, numbers ...uint64) []byte {
 type writer struct {
 	buf   *[]byte
 	room  func() bool
-	moved func(engine.Ref) engine.Ref
+	moved func(logapi.Ref) logapi.Ref
 
 	extended bool
 }
 
 // View returns a function that appends s, as it is now, to a snapshot. The function may run on another goroutine while s changes. It calls
 // room after each element, and cuts a list short if room returns false. Unless moved is nil, it translates each ref to another log.
-func (s *State) View() func(buf *[]byte, room func() bool, moved func(engine.Ref) engine.Ref) {
+func (s *State) View() func(buf *[]byte, room func() bool, moved func(logapi.Ref) logapi.Ref) {
 	batches, links, sweeps := s.lastBatch, btree.Clone(s.links.byNumber), s.links.sweeps
 	outboxes := make([]Outbox, 0, len(s.outboxes))
 	for _, o := range s.outboxes {
@@ -97,7 +97,7 @@ func (s *State) View() func(buf *[]byte, room func() bool, moved func(engine.Ref
 			kept: btree.Clone(now.kept), copies: btree.Clone(now.copies), blockers: btree.Clone(now.blockers),
 		}
 	}
-	return func(buf *[]byte, room func() bool, moved func(engine.Ref) engine.Ref) {
+	return func(buf *[]byte, room func() bool, moved func(logapi.Ref) logapi.Ref) {
 		w := &writer{buf: buf, room: room, moved: moved, extended: extended}
 		*w.buf = appendNumbers(*w.buf, batches, uint64(len(outboxes)))
 		for _, o := range outboxes {
@@ -138,7 +138,7 @@ func (w *writer) appendHeld(dst []byte, h heldStep) []byte {
 }
 
 // decodeHeld reads what appendHeld wrote, and also returns the step.
-func (g *Graph) decodeHeld(r *wire.Reader, keep func(engine.Ref)) (h heldStep, s step, valid bool) {
+func (g *Graph) decodeHeld(r *wire.Reader, keep func(logapi.Ref)) (h heldStep, s step, valid bool) {
 	h.stepID = decodeStepID(r)
 	s, valid = btree.Get(g.steps, step{stepID: h.stepID})
 	if g.home.extended && !r.Bool() {
@@ -163,8 +163,8 @@ func (w *writer) appendMessage(dst []byte, m *StepMessage) []byte {
 	return wire.AppendString(appendSize(append(wire.AppendUvarint(dst, w.ref(m.Ref)), m.Part), m.Size, m.Overhead), m.Head)
 }
 
-func (m *StepMessage) decode(r *wire.Reader, keep func(engine.Ref)) {
-	m.Ref = engine.Ref(r.Uvarint())
+func (m *StepMessage) decode(r *wire.Reader, keep func(logapi.Ref)) {
+	m.Ref = logapi.Ref(r.Uvarint())
 	m.Part = r.Byte()
 	m.Size, m.Overhead = decodeSize(r)
 	m.Head = r.String()
@@ -242,7 +242,7 @@ func readTree[T any](r *wire.Reader, t *btree.Tree[T], before func(a, b T) bool,
 
 // Decode reads what View wrote into s, which is the zero value. id is its queue, whose next message gets the number nextSeq. Decode calls
 // keep for each reference to the log. extended is what Extended has returned.
-func (s *State) Decode(r *wire.Reader, id model.QueueID, nextSeq uint64, extended bool, keep func(engine.Ref)) {
+func (s *State) Decode(r *wire.Reader, id model.QueueID, nextSeq uint64, extended bool, keep func(logapi.Ref)) {
 	s.extended = extended
 	s.lastBatch = r.Uvarint()
 	for range r.Count(5) {
@@ -299,7 +299,7 @@ func (l *links) decode(r *wire.Reader, next uint64, extended bool) {
 	}
 }
 
-func (g *Graph) decode(r *wire.Reader, keep func(engine.Ref)) {
+func (g *Graph) decode(r *wire.Reader, keep func(logapi.Ref)) {
 	g.last = r.Uvarint()
 	checked := g.last == checkedGraph
 	if checked {

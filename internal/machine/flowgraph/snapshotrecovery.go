@@ -3,8 +3,8 @@ package flowgraph
 import (
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -48,7 +48,7 @@ func (s *State) viewQueueRecovery() func(*writer) {
 	}
 }
 
-func (s *State) decodeQueueRecovery(r *wire.Reader, nextSeq uint64, keep func(engine.Ref)) {
+func (s *State) decodeQueueRecovery(r *wire.Reader, nextSeq uint64, keep func(logapi.Ref)) {
 	l := &s.letters
 	l.all = newLetters()
 	l.wanted = newLetters()
@@ -63,7 +63,7 @@ func (s *State) decodeQueueRecovery(r *wire.Reader, nextSeq uint64, keep func(en
 	l.below = r.Uvarint()
 	s.saved = newSavedJobs()
 	readTree(r, s.saved, func(a, b SavedJob) bool { return a.Number < b.Number }, func() (SavedJob, bool) {
-		number, ref, part := r.Uvarint(), engine.Ref(r.Uvarint()), r.Byte()
+		number, ref, part := r.Uvarint(), logapi.Ref(r.Uvarint()), r.Byte()
 		size, overhead := decodeSize(r)
 		j := SavedJob{
 			Number: number, Ref: ref, Part: part, Size: size, Overhead: overhead, Level: r.Byte(),
@@ -132,7 +132,7 @@ func (g *Graph) writeRecovery(w *writer) {
 	writeTree(w, g.blockers, func(b []byte, x blocker) []byte { return wire.AppendBool(x.appendTo(b), x.lost) })
 }
 
-func (g *Graph) decodeRecovery(r *wire.Reader, keep func(engine.Ref)) {
+func (g *Graph) decodeRecovery(r *wire.Reader, keep func(logapi.Ref)) {
 	readTree(r, g.kept, func(a, b heldStep) bool { return a.before(b.stepID) }, func() (heldStep, bool) {
 		h, s, ok := g.decodeHeld(r, keep)
 		return h, ok && s.state > model.StepDone && h.exists()

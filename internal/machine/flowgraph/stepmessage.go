@@ -3,8 +3,8 @@ package flowgraph
 import (
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -12,7 +12,7 @@ import (
 // StepMessage is the message of a step that is not in its queue yet.
 type StepMessage struct {
 	Queue    model.QueueID
-	Ref      engine.Ref // 0: Repair has found it corrupt
+	Ref      logapi.Ref // 0: Repair has found it corrupt
 	Head     string     // its encoded attributes and id, kept because the machine cannot read the log later
 	Kind     string     // for the listing of its outcome
 	Delay    time.Duration
@@ -24,7 +24,7 @@ type StepMessage struct {
 // exists reports whether m is not the zero value.
 func (m *StepMessage) exists() bool { return m.Part != 0 }
 
-func decodeStepMessages(ref engine.Ref, r *wire.Reader) []StepMessage {
+func decodeStepMessages(ref logapi.Ref, r *wire.Reader) []StepMessage {
 	n := r.Count(1)
 	if n > model.MaxParts {
 		r.Fail()

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -21,7 +21,7 @@ import (
 type Job struct {
 	Fate        model.Fate // 0: it was erased
 	Number      uint64     // of its message
-	Ref         engine.Ref // like Size and Part, as in model.Entry
+	Ref         logapi.Ref // like Size and Part, as in model.Entry
 	Size        uint32
 	Part        uint8
 	Arrived, At model.Instant
@@ -58,7 +58,7 @@ func (j *Job) Bytes() int64 {
 }
 
 // storedBytes returns the size of the spans, except those that are part of the message.
-func (d Details) storedBytes(message engine.Ref) (bytes int64) {
+func (d Details) storedBytes(message logapi.Ref) (bytes int64) {
 	for _, span := range d.spans() {
 		if span.Ref != message {
 			bytes += jobBytes + int64(span.Size)
@@ -72,7 +72,7 @@ func (d Details) spans() []model.Span {
 }
 
 // AppendRefs appends each reference that j holds.
-func (j *Job) AppendRefs(refs []engine.Ref) []engine.Ref {
+func (j *Job) AppendRefs(refs []logapi.Ref) []logapi.Ref {
 	if j.Fate == 0 {
 		return refs
 	}
@@ -170,7 +170,7 @@ func (b *Block) decode(r *wire.Reader, j *Job) {
 		return
 	}
 	j.Number = b.number + uint64(r.Varint())
-	j.Ref = b.ref + engine.Ref(r.Varint())
+	j.Ref = b.ref + logapi.Ref(r.Varint())
 	j.Size = model.DecodeUint32(r)
 	j.At = b.at + model.Instant(r.Varint())
 	j.Arrived = j.At - model.Instant(r.Varint())

@@ -5,7 +5,7 @@ import (
 	"sort"
 	"unsafe"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -23,7 +23,7 @@ type Block struct {
 
 	// These are of the first job that it has had.
 	number uint64
-	ref    engine.Ref
+	ref    logapi.Ref
 	at     model.Instant
 
 	latest  model.Instant // when its newest job has finished
@@ -48,7 +48,7 @@ func (b Block) All(yield func(uint64, *Job) bool) {
 }
 
 // changed returns b after a call of change for each job that is not erased. ref is the new value of that field.
-func (b Block) changed(ref engine.Ref, change func(uint64, *Job)) Block {
+func (b Block) changed(ref logapi.Ref, change func(uint64, *Job)) Block {
 	next := Block{first: b.first, number: b.number, ref: ref, at: b.at, latest: b.latest}
 	var j Job
 	for b.count > 0 && b.Pop(&j) {
@@ -131,7 +131,7 @@ func (l *List) Oldest() (model.Instant, bool) {
 
 // Trim removes the oldest jobs until the rest have at most maxBytes, and have all finished after a time. Long blocks are returned whole,
 // for the caller to free in steps. The references of other jobs are appended to freed.
-func (l *List) Trim(maxBytes int64, after model.Instant, freed []engine.Ref) (_ []engine.Ref, whole []Block) {
+func (l *List) Trim(maxBytes int64, after model.Instant, freed []logapi.Ref) (_ []logapi.Ref, whole []Block) {
 	const fewJobs = 16
 	for len(l.blocks) > 0 && (l.bytes > maxBytes || maxBytes == 0 || l.blocks[0].at <= after && l.blocks[0].oldest() <= after) {
 		b := &l.blocks[0]
@@ -182,7 +182,7 @@ func (l *List) blockOf(serial uint64) int {
 }
 
 // Erase removes the job with a serial if it has that number, and appends its references to freed.
-func (l *List) Erase(serial, number uint64, freed []engine.Ref) []engine.Ref {
+func (l *List) Erase(serial, number uint64, freed []logapi.Ref) []logapi.Ref {
 	if i := l.blockOf(serial); i >= 0 {
 		l.change(&l.blocks[i], func(has uint64, j *Job) {
 			if has == serial && j.Number == number {
@@ -222,8 +222,8 @@ func (l *List) Newest(n int, oldEnough func(at model.Instant, serial uint64) boo
 }
 
 // Refs calls yield with each reference that l holds.
-func (l *List) Refs(yield func(engine.Ref)) {
-	var refs []engine.Ref
+func (l *List) Refs(yield func(logapi.Ref)) {
+	var refs []logapi.Ref
 	for _, b := range l.blocks {
 		for _, j := range b.All {
 			refs = j.AppendRefs(refs[:0])

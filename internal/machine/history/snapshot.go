@@ -3,7 +3,7 @@ package history
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -12,9 +12,9 @@ import (
 // if that returns false. moved, unless nil, translates the refs to another log.
 //
 //	count, then for each block: first serial, number, ref, time, latest time, count and names of the workers, length and bytes of the jobs
-func (l *List) View() func(buf *[]byte, room func() bool, moved func(engine.Ref) engine.Ref) {
+func (l *List) View() func(buf *[]byte, room func() bool, moved func(logapi.Ref) logapi.Ref) {
 	blocks := slices.Clone(l.blocks)
-	return func(buf *[]byte, room func() bool, moved func(engine.Ref) engine.Ref) {
+	return func(buf *[]byte, room func() bool, moved func(logapi.Ref) logapi.Ref) {
 		*buf = wire.AppendUvarint(*buf, uint64(len(blocks)))
 		for _, b := range blocks {
 			if moved != nil {
@@ -28,8 +28,8 @@ func (l *List) View() func(buf *[]byte, room func() bool, moved func(engine.Ref)
 	}
 }
 
-func (b Block) movedTo(to func(engine.Ref) engine.Ref) Block {
-	var first engine.Ref
+func (b Block) movedTo(to func(logapi.Ref) logapi.Ref) Block {
+	var first logapi.Ref
 	for _, j := range b.All {
 		first = to(j.Ref)
 		break
@@ -58,7 +58,7 @@ func (l *List) Decode(r *wire.Reader, now model.Instant) {
 	var last Block
 	for i := range r.Count(smallestBlock) {
 		b := Block{
-			first: r.Uvarint(), number: r.Uvarint(), ref: engine.Ref(r.Uvarint()),
+			first: r.Uvarint(), number: r.Uvarint(), ref: logapi.Ref(r.Uvarint()),
 			at: model.Instant(r.Varint()), latest: model.Instant(r.Varint()),
 		}
 		for range r.Count(1) {

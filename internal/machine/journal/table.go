@@ -1,8 +1,8 @@
 package journal
 
 import (
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -41,7 +41,7 @@ type Job struct {
 
 // Changes says what has to be durable before the journals of a queue may be shown.
 type Changes struct {
-	Command engine.Ref    // the last command that wrote to a journal
+	Command logapi.Ref    // the last command that wrote to a journal
 	Timer   model.Instant // when a timer last ended a suspension, which any command may do
 }
 
@@ -96,7 +96,7 @@ func (s *Table) MarkDurable() { s.durable = true }
 func (s *Table) MarkExtended() { s.extended = true }
 
 // NoteCommand records that the command at ref has written to a journal.
-func (s *Table) NoteCommand(ref engine.Ref) { s.latest.Command = ref }
+func (s *Table) NoteCommand(ref logapi.Ref) { s.latest.Command = ref }
 
 // NoteTimer records that a timer has ended a suspension.
 func (s *Table) NoteTimer(now model.Instant) { s.latest.Timer = now }

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
@@ -142,7 +142,7 @@ func (s *simSystem) delivered(e *machine.Effect) sim.Effect {
 
 func simChange(c *sim.Command) model.Change {
 	return model.Change{
-		Queue: model.QueueID(c.Queue), Position: model.Position{Seq: c.Seq}, Priority: c.Message.Priority, Ref: engine.Ref(c.Ref),
+		Queue: model.QueueID(c.Queue), Position: model.Position{Seq: c.Seq}, Priority: c.Message.Priority, Ref: logapi.Ref(c.Ref),
 		What: []model.ChangeKind{
 			model.ChangeCancel, model.ChangePromote, model.ChangePriority, model.ChangeEdit, model.ChangeReplay,
 		}[c.Change],
@@ -259,7 +259,7 @@ func (s *simSystem) Body(cmd []byte) []byte {
 
 func (s *simSystem) Apply(ref uint64, cmd []byte, out *sim.Outcome) {
 	var res machine.Applied
-	res, s.out = s.m.Apply(engine.Ref(ref), cmd, s.out[:0])
+	res, s.out = s.m.Apply(logapi.Ref(ref), cmd, s.out[:0])
 	out.Kept = res.Kept
 	switch code := res.Answer.Code; {
 	case code >= machine.AnswerNumber:
@@ -333,7 +333,7 @@ func (s *simSystem) Lead(out *sim.Outcome) {
 func (s *simSystem) Snapshot(dst []byte) []byte { return s.m.AppendTo(dst) }
 
 func (s *simSystem) Restore(snapshot []byte, keep func(uint64)) error {
-	m, err := machine.DecodeMachine(snapshot, func(ref engine.Ref) { keep(uint64(ref)) })
+	m, err := machine.DecodeMachine(snapshot, func(ref logapi.Ref) { keep(uint64(ref)) })
 	if err == nil {
 		s.m = m
 	}

@@ -1,8 +1,8 @@
 package status
 
 import (
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -108,7 +108,7 @@ func (t *recordTable) take(number uint64) Record {
 // view returns the table for a snapshot: count, then by number the number and the field.
 func (t *recordTable) view() WriteFunc {
 	all := btree.Clone(t.all)
-	return func(buf *[]byte, room func() bool, moved func(engine.Ref) engine.Ref) {
+	return func(buf *[]byte, room func() bool, moved func(logapi.Ref) logapi.Ref) {
 		*buf = wire.AppendUvarint(*buf, uint64(btree.Len(all)))
 		btree.Ascend(all, func(x numberedRecord) bool {
 			if moved != nil {
@@ -150,7 +150,7 @@ var (
 func recordBytes(x numberedRecord) int { return len(x.Pins) + len(x.Attempts) }
 
 // WriteFunc writes a view. room is as for trees.Write, and moved, unless it is nil, translates refs to another log.
-type WriteFunc func(buf *[]byte, room func() bool, moved func(engine.Ref) engine.Ref)
+type WriteFunc func(buf *[]byte, room func() bool, moved func(logapi.Ref) logapi.Ref)
 
 // View returns the pins and the attempts as they are now.
 func (t *Records) View() []WriteFunc { return []WriteFunc{t.pins.view(), t.attempts.view()} }
@@ -202,7 +202,7 @@ func (f Frozen) All(yield func(number uint64, r Record) bool) {
 }
 
 // Refs yields the references of all records.
-func (t *Records) Refs(yield func(engine.Ref)) {
+func (t *Records) Refs(yield func(logapi.Ref)) {
 	for _, table := range [...]recordTable{t.pins, t.attempts} {
 		for x := range btree.All(table.all) {
 			x.Spans(func(span model.Span) { yield(span.Ref) })
@@ -214,7 +214,7 @@ func (t *Records) Refs(yield func(engine.Ref)) {
 func (f Frozen) Len() int { return btree.Len(f.all) }
 
 // Pop removes one record, and appends its references unless it was kept.
-func (f Frozen) Pop(refs []engine.Ref) []engine.Ref {
+func (f Frozen) Pop(refs []logapi.Ref) []logapi.Ref {
 	if x, _ := btree.DeleteMin(f.all); !btree.Has(f.kept, x) {
 		x.Spans(func(span model.Span) { refs = append(refs, span.Ref) })
 	}

@@ -1,7 +1,7 @@
 package export
 
 import (
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -31,7 +31,7 @@ func align(groups []Group) {
 		all[i] = &replay{Group: g}
 		byNumber[g.Number] = all[i]
 	}
-	completed := func(e *engine.Entry) bool {
+	completed := func(e *logapi.Entry) bool {
 		c, ok := machine.TransferIn(e.Cmd)
 		if !ok || e.Answer.Code != machine.AnswerOK {
 			return false

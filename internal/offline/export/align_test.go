@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -37,9 +37,9 @@ func TestAlignEveryCut(t *testing.T) {
 		g := Group{Number: topology.OwnLog(id), Machine: m, Index: uint64(n), Reach: len(logs[id]) - n}
 		for i, cmd := range logs[id] {
 			if i < n {
-				m.Apply(engine.Ref(i+1), cmd, nil)
+				m.Apply(logapi.Ref(i+1), cmd, nil)
 			} else {
-				g.Later = append(g.Later, engine.Entry{Index: uint64(i + 1), Ref: engine.Ref(i + 1), Cmd: cmd})
+				g.Later = append(g.Later, logapi.Entry{Index: uint64(i + 1), Ref: logapi.Ref(i + 1), Cmd: cmd})
 			}
 		}
 		return g

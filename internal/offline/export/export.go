@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -21,11 +22,11 @@ type Group struct {
 	Number  uint64           // 1 is the metadata group
 	Machine *machine.Machine // Write modifies it
 	// Read appends the command at a ref of Machine to dst. Write calls it from one goroutine, mostly with ascending refs.
-	Read func(ref engine.Ref, dst []byte) ([]byte, error)
+	Read func(ref logapi.Ref, dst []byte) ([]byte, error)
 
 	// The rest is optional, and for a running node; see the package comment.
 	Index uint64         // Entry.Index of the last command that Machine has applied
-	Later []engine.Entry // the commands after it, with the codes of their answers
+	Later []logapi.Entry // the commands after it, with the codes of their answers
 	Reach int            // how many of Later the first round of catching up has brought
 }
 
@@ -97,13 +98,13 @@ func Copy(v *machine.View) (*machine.Machine, error) {
 func Write(ctx context.Context, w io.Writer, groups []Group) (Report, error) {
 	var metadata *machine.Machine
 	var others []*machine.Machine
-	b := bodies{synthetic: map[engine.Ref][]byte{}}
+	b := bodies{synthetic: map[logapi.Ref][]byte{}}
 	for _, g := range groups {
 		if g.Number == metadataGroup {
 			metadata = g.Machine
 			continue
 		}
-		s := source{Group: g, later: make(map[engine.Ref][]byte, len(g.Later))}
+		s := source{Group: g, later: make(map[logapi.Ref][]byte, len(g.Later))}
 		for _, e := range g.Later {
 			s.later[e.Ref] = e.Cmd
 		}
@@ -130,27 +131,27 @@ func Write(ctx context.Context, w io.Writer, groups []Group) (Report, error) {
 type bodies struct {
 	*machine.Merged
 	sources   []source              // in the order of the indexes in Merged.Home
-	synthetic map[engine.Ref][]byte // the commands of completeTransfers
+	synthetic map[logapi.Ref][]byte // the commands of completeTransfers
 }
 
 // source is a group with queues.
 type source struct {
 	Group
-	later map[engine.Ref][]byte
+	later map[logapi.Ref][]byte
 }
 
 // syntheticRef is set in the refs of the commands that completeTransfers has made, which no log has.
-const syntheticRef engine.Ref = 1 << 63
+const syntheticRef logapi.Ref = 1 << 63
 
 // home returns the index of the source that has a command of a queue, or len(b.sources) if none has it.
-func (b *bodies) home(queue model.QueueID, ref engine.Ref) int {
+func (b *bodies) home(queue model.QueueID, ref logapi.Ref) int {
 	if ref&syntheticRef != 0 {
 		return len(b.sources)
 	}
 	return b.Home[queue]
 }
 
-func (b *bodies) read(home int, ref engine.Ref, dst []byte) ([]byte, error) {
+func (b *bodies) read(home int, ref logapi.Ref, dst []byte) ([]byte, error) {
 	if home == len(b.sources) {
 		return append(dst, b.synthetic[ref]...), nil
 	}
@@ -183,7 +184,7 @@ func (b *bodies) report() (r Report) {
 func (b *bodies) refs() []refList {
 	sorters, all := make([]refSorter, len(b.sources)+1), make([]refList, len(b.sources)+1)
 	for _, q := range b.Order {
-		q.Refs(func(ref engine.Ref) { sorters[b.home(q.Def.ID, ref)].add(ref) })
+		q.Refs(func(ref logapi.Ref) { sorters[b.home(q.Def.ID, ref)].add(ref) })
 	}
 	for i := range all {
 		all[i] = sorters[i].sorted()
@@ -228,9 +229,9 @@ func (b *bodies) write(ctx context.Context, w io.Writer) error {
 			}
 		}
 	}
-	state := b.RelocatedView(func(queue model.QueueID, ref engine.Ref) engine.Ref {
+	state := b.RelocatedView(func(queue model.QueueID, ref logapi.Ref) logapi.Ref {
 		home := b.home(queue, ref)
-		return engine.Ref(out.Position(before[home] + refs[home].index(ref)))
+		return logapi.Ref(out.Position(before[home] + refs[home].index(ref)))
 	})
 	return out.Finish(localengine.CheckpointOf(metadataGroup, state))
 }

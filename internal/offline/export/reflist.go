@@ -6,21 +6,21 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // refList holds ascending refs in one or two bytes each. A slice would take as much memory as the backlog itself.
 type refList struct {
 	blocks []refBlock
 	n      int
-	last   engine.Ref
+	last   logapi.Ref
 	step   uint64 // the distance between the last two refs
 }
 
 // refBlock has up to blockRefs refs. The distances between neighbours are mostly similar, so it stores the difference between each distance
 // and the one before.
 type refBlock struct {
-	first   engine.Ref
+	first   logapi.Ref
 	changes []byte
 }
 
@@ -30,7 +30,7 @@ const (
 )
 
 // add appends a ref that is not below the last one. It skips a repeat.
-func (l *refList) add(ref engine.Ref) {
+func (l *refList) add(ref logapi.Ref) {
 	switch {
 	case l.n > 0 && ref == l.last:
 		return
@@ -48,7 +48,7 @@ func (l *refList) add(ref engine.Ref) {
 
 // refCursor reads blocks.
 type refCursor struct {
-	ref     engine.Ref
+	ref     logapi.Ref
 	step    uint64
 	changes []byte
 	blocks  []refBlock
@@ -60,7 +60,7 @@ func (c *refCursor) next() bool {
 		change, n := binary.Varint(c.changes)
 		c.step = c.step + uint64(change)
 		c.changes = c.changes[n:]
-		c.ref += engine.Ref(c.step)
+		c.ref += logapi.Ref(c.step)
 	case len(c.blocks) > 0:
 		*c = refCursor{ref: c.blocks[0].first, changes: c.blocks[0].changes, blocks: c.blocks[1:]}
 	default:
@@ -69,7 +69,7 @@ func (c *refCursor) next() bool {
 	return true
 }
 
-func (l *refList) all(yield func(engine.Ref) bool) {
+func (l *refList) all(yield func(logapi.Ref) bool) {
 	for c := (refCursor{blocks: l.blocks}); c.next(); {
 		if !yield(c.ref) {
 			return
@@ -78,8 +78,8 @@ func (l *refList) all(yield func(engine.Ref) bool) {
 }
 
 // index returns the position of ref, which must be in l.
-func (l *refList) index(ref engine.Ref) int {
-	block, first := slices.BinarySearchFunc(l.blocks, ref, func(b refBlock, ref engine.Ref) int { return cmp.Compare(b.first, ref) })
+func (l *refList) index(ref logapi.Ref) int {
+	block, first := slices.BinarySearchFunc(l.blocks, ref, func(b refBlock, ref logapi.Ref) int { return cmp.Compare(b.first, ref) })
 	if !first {
 		block--
 	}
@@ -92,11 +92,11 @@ func (l *refList) index(ref engine.Ref) int {
 
 // refSorter makes a refList of refs in any order, by merging sorted runs.
 type refSorter struct {
-	unsorted []engine.Ref
+	unsorted []logapi.Ref
 	runs     refRuns
 }
 
-func (s *refSorter) add(ref engine.Ref) {
+func (s *refSorter) add(ref logapi.Ref) {
 	s.unsorted = append(s.unsorted, ref)
 	if len(s.unsorted) == runRefs {
 		s.endRun()

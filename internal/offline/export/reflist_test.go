@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // A refList is a sorted slice without repeats, also over several runs and with distances of any size.
@@ -15,9 +15,9 @@ func TestRefList(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for _, n := range []int{0, 1, blockRefs + 1, 2*runRefs + 7} {
 		var s refSorter
-		var want []engine.Ref
+		var want []logapi.Ref
 		for range n {
-			ref := engine.Ref(rnd.Uint64() >> rnd.UintN(64))
+			ref := logapi.Ref(rnd.Uint64() >> rnd.UintN(64))
 			s.add(ref)
 			want = append(want, ref)
 		}

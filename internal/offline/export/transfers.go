@@ -3,8 +3,8 @@ package export
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/cron"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
@@ -34,7 +34,7 @@ func (b *bodies) completeTransfers() error {
 func (b *bodies) at() model.Instant { return b.Now - b.Ahead }
 
 func (b *bodies) apply(cmd []byte) {
-	ref := syntheticRef | engine.Ref(len(b.synthetic))
+	ref := syntheticRef | logapi.Ref(len(b.synthetic))
 	if res, _ := b.Apply(ref, cmd, nil); res.Kept > 0 {
 		b.synthetic[ref] = cmd
 	}
@@ -70,7 +70,7 @@ type queueLog struct {
 	queue model.QueueID
 }
 
-func (l queueLog) Read(ref engine.Ref, _ int, dst []byte) ([]byte, error) {
+func (l queueLog) Read(ref logapi.Ref, _ int, dst []byte) ([]byte, error) {
 	return l.read(l.home(l.queue, ref), ref, dst)
 }
 

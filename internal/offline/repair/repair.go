@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
@@ -87,7 +88,7 @@ func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry 
 			return
 		}
 		if d.Pos != 0 && restored && !missing {
-			if kept, ok := s.ApplyCorrupt(engine.Ref(d.Pos), d.Payloads()[0]); ok {
+			if kept, ok := s.ApplyCorrupt(logapi.Ref(d.Pos), d.Payloads()[0]); ok {
 				log.Keep(d.Pos, kept)
 				r.Losses = append(r.Losses, Loss{File: d.File, Offset: d.Offset})
 				return
@@ -139,7 +140,7 @@ func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry 
 			if err != nil {
 				return err
 			}
-			s.M, err = machine.ReadMachine(input, func(ref engine.Ref) { log.Keep(storage.Position(ref), 1) })
+			s.M, err = machine.ReadMachine(input, func(ref logapi.Ref) { log.Keep(storage.Position(ref), 1) })
 			return err
 		})
 		_ = state.Close() // it was only read
@@ -178,7 +179,7 @@ func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry 
 func (r *Report) discard(ctx context.Context, s *machine.Salvager, log *storage.Log) error {
 	reader := payload.Reader{Log: records{log}}
 	var unopened error // a file could not be opened, which says nothing about the message
-	free := func(ref engine.Ref) { log.Free(storage.Position(ref)) }
+	free := func(ref logapi.Ref) { log.Free(storage.Position(ref)) }
 	check := func(read func() error) error {
 		if ctx.Err() != nil || unopened != nil {
 			return nil // discard returns this error below
@@ -206,7 +207,7 @@ func (r *Report) discard(ctx context.Context, s *machine.Salvager, log *storage.
 		}
 		r.Losses = append(r.Losses, loss)
 	}, free)
-	s.DiscardRecords(func(ref engine.Ref) bool {
+	s.DiscardRecords(func(ref logapi.Ref) bool {
 		err := check(func() error {
 			_, err := reader.Log.Read(ref, 0, nil)
 			return err
@@ -226,7 +227,7 @@ func mergeCopies(ctx context.Context, s *machine.Salvager, log *storage.Log) err
 	return s.MergeCopies(func(e model.Entry, m *model.Message) error {
 		_, err := reader.Read(nil, e.Ref, e.Part, e.Size, m)
 		return cmp.Or(ctx.Err(), err)
-	}, func(ref engine.Ref) { log.Free(storage.Position(ref)) })
+	}, func(ref logapi.Ref) { log.Free(storage.Position(ref)) })
 }
 
 // noteCorruption reports a place that has cost no message, but a value or some history.
@@ -239,7 +240,7 @@ func (r *Report) noteCorruption(file string, offset int64) {
 // records reads the commands of a salvaged log.
 type records struct{ *storage.Log }
 
-func (r records) Read(ref engine.Ref, size int, dst []byte) ([]byte, error) {
+func (r records) Read(ref logapi.Ref, size int, dst []byte) ([]byte, error) {
 	return r.Log.Read(storage.Position(ref), size, dst)
 }
 
@@ -270,7 +271,7 @@ func replaySalvaged(ctx context.Context, s *machine.Salvager, log *storage.Log, 
 		if c.Stream > firstReplica { // the stream is 0 if it is no longer known
 			return errtext.Errorf("%w: it holds the data of more than one replica", engine.ErrForeignDir)
 		}
-		kept, out = s.Apply(c.Sequence, engine.Ref(c.Pos), c.Data, out[:0])
+		kept, out = s.Apply(c.Sequence, logapi.Ref(c.Pos), c.Data, out[:0])
 		if kept > 0 {
 			log.Keep(c.Pos, kept)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -73,7 +74,7 @@ func replay(ctx context.Context, log *storage.Log) (m *machine.Machine, err erro
 			if c.Stream != onlyReplica {
 				return errPlacement
 			}
-			res, out = m.Apply(engine.Ref(c.Pos), c.Data, out[:0])
+			res, out = m.Apply(logapi.Ref(c.Pos), c.Data, out[:0])
 			if res.Kept > 0 {
 				log.Keep(c.Pos, res.Kept)
 			}
@@ -99,7 +100,7 @@ func restore(log *storage.Log) (*machine.Machine, error) {
 		return nil, err
 	}
 	err = scan(log, func(state io.Reader) (err error) {
-		m, err = machine.ReadMachine(wire.NewStreamReader(state, int(size)), func(ref engine.Ref) { log.Keep(storage.Position(ref), 1) })
+		m, err = machine.ReadMachine(wire.NewStreamReader(state, int(size)), func(ref logapi.Ref) { log.Keep(storage.Position(ref), 1) })
 		if err == nil && (m.Role != machine.RoleAll || m.Shared) {
 			return errPlacement
 		}
@@ -126,7 +127,7 @@ func scan(log *storage.Log, read func(state io.Reader) error) error {
 func (s *Source) Bytes() int64 { return s.log.Stats().LiveBytes }
 
 // Read appends the command at ref to dst, and verifies its checksum. The error matches ErrStorage.
-func (s *Source) Read(ref engine.Ref, dst []byte) ([]byte, error) {
+func (s *Source) Read(ref logapi.Ref, dst []byte) ([]byte, error) {
 	dst, err := s.log.Read(storage.Position(ref), 0, dst)
 	return dst, localengine.StorageError(err)
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
@@ -204,11 +204,11 @@ func barrierless(t *testing.T, b *bourse.Broker) {
 
 // crammedLog refuses every proposal that does not free space.
 type crammedLog struct {
-	engine.Log
+	logapi.Log
 	full *atomic.Bool
 }
 
-func (l crammedLog) Propose(p engine.Proposal) error {
+func (l crammedLog) Propose(p logapi.Proposal) error {
 	if frees, ok := p.(interface{ Frees() bool }); l.full.Load() && (!ok || !frees.Frees()) {
 		return bourse.ErrDiskFull
 	}
@@ -220,7 +220,7 @@ type crammedEngine struct {
 	full atomic.Bool
 }
 
-func (e *crammedEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+func (e *crammedEngine) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (logapi.Log, error) {
 	log, err := e.Engine.Open(ctx, logNumber, m)
 	return crammedLog{log, &e.full}, err
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
@@ -526,17 +526,17 @@ func openHanging(t *testing.T, q bourse.Queue) (*hangingEngine, *bourse.Broker) 
 	return log, b
 }
 
-func (e *hangingEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+func (e *hangingEngine) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (logapi.Log, error) {
 	log, err := e.Engine.Open(ctx, logNumber, m)
 	return hangingLog{log, e}, err
 }
 
 type hangingLog struct {
-	engine.Log
+	logapi.Log
 	of *hangingEngine
 }
 
-func (l hangingLog) Propose(p engine.Proposal) error {
+func (l hangingLog) Propose(p logapi.Proposal) error {
 	i, ok := p.(storage.Impatient)
 	if !ok || !l.of.hangs.Load() || !p.Durable() && (!l.of.takesNothing || i.Patience() == nil) {
 		return l.Log.Propose(p)

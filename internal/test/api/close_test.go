@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/storage"
 )
@@ -380,14 +380,14 @@ func bodies(ds []*bourse.Delivery) (texts []string) {
 // unreadableEngine cannot read commands that end with the word.
 type unreadableEngine struct{ bourse.Engine }
 
-func (e unreadableEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+func (e unreadableEngine) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (logapi.Log, error) {
 	log, err := e.Engine.Open(ctx, logNumber, m)
 	return unreadableLog{log}, err
 }
 
-type unreadableLog struct{ engine.Log }
+type unreadableLog struct{ logapi.Log }
 
-func (l unreadableLog) Read(ref engine.Ref, size int, dst []byte) ([]byte, error) {
+func (l unreadableLog) Read(ref logapi.Ref, size int, dst []byte) ([]byte, error) {
 	cmd, err := l.Log.Read(ref, size, dst)
 	if err == nil && bytes.HasSuffix(cmd, []byte("unreadable")) {
 		err = errors.New("bad sector")
@@ -431,10 +431,10 @@ func TestGetForgets(t *testing.T) {
 // leadEngine lets a test tell the state machine of the only replica whether it leads.
 type leadEngine struct {
 	bourse.Engine
-	machine engine.Machine
+	machine logapi.Machine
 }
 
-func (e *leadEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+func (e *leadEngine) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (logapi.Log, error) {
 	e.machine = m
 	return e.Engine.Open(ctx, logNumber, m)
 }
@@ -464,17 +464,17 @@ type fullEngine struct {
 	full atomic.Bool
 }
 
-func (e *fullEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+func (e *fullEngine) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (logapi.Log, error) {
 	log, err := e.Engine.Open(ctx, logNumber, m)
 	return fullLog{log, e}, err
 }
 
 type fullLog struct {
-	engine.Log
+	logapi.Log
 	e *fullEngine
 }
 
-func (l fullLog) Propose(p engine.Proposal) error {
+func (l fullLog) Propose(p logapi.Proposal) error {
 	if l.e.full.Load() {
 		return bourse.ErrDiskFull
 	}

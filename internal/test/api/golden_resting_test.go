@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
@@ -74,7 +74,7 @@ func TestGoldenResting(t *testing.T) {
 			dir := t.TempDir()
 			require.NoError(t, os.CopyFS(dir, os.DirFS(filepath.Join(goldenRestingDir, name))))
 			rests := 0
-			_, err := brokertest.RecoverEach(dir, bourse.LocalOptions{}, func(e *engine.Entry, _ *machine.Machine) {
+			_, err := brokertest.RecoverEach(dir, bourse.LocalOptions{}, func(e *logapi.Entry, _ *machine.Machine) {
 				if model.CommandKind(e.Cmd[0]) == model.CmdRest {
 					rests++
 				}

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/admit"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/testenv"
@@ -133,17 +133,17 @@ type hookedEngine struct {
 	propose, closing func()
 }
 
-func (e *hookedEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+func (e *hookedEngine) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (logapi.Log, error) {
 	log, err := e.Engine.Open(ctx, logNumber, m)
 	return hookedLog{log, e}, err
 }
 
 type hookedLog struct {
-	engine.Log
+	logapi.Log
 	e *hookedEngine
 }
 
-func (l hookedLog) Propose(p engine.Proposal) error {
+func (l hookedLog) Propose(p logapi.Proposal) error {
 	l.e.propose()
 	return l.Log.Propose(p)
 }

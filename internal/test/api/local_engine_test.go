@@ -12,17 +12,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/engine/enginetest"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	suite "github.com/boursemq/bourse/internal/test/enginetest"
+	"github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
 // Goal: the features of queues survive a restart of the local engine, as they survive a change of leader in package replicate. Method: the
-// same checks, suite.Features, with the broker closed and reopened, or killed and recovered, in between.
+// same checks, enginetest.Features, with the broker closed and reopened, or killed and recovered, in between.
 
 func TestLocalFeatures(t *testing.T) {
 	noLeaks(t)
@@ -38,7 +37,7 @@ func TestLocalFeatures(t *testing.T) {
 			bounded, cancel := testenv.Context(ctx)
 			defer cancel()
 			b := open()
-			for _, f := range suite.Features() {
+			for _, f := range enginetest.Features() {
 				for _, q := range f.Queues {
 					require.NoError(t, b.Declare(ctx, q))
 				}
@@ -51,14 +50,14 @@ func TestLocalFeatures(t *testing.T) {
 			}
 			b = open()
 			defer func() { require.NoError(t, b.Close()) }()
-			for _, f := range suite.Features() {
+			for _, f := range enginetest.Features() {
 				require.NoError(t, f.Verify(bounded, b), f.Name)
 			}
 		})
 	}
 }
 
-// Goal: the local engine conforms to package engine. Method: the conformance suite, once with default sizes on real files, and once in
+// Goal: the local engine conforms to package logapi. Method: the conformance suite, once with default sizes on real files, and once in
 // memory with segments and checkpoints so small that every case goes through many of them.
 
 func TestLocalEngine(t *testing.T) {
@@ -88,7 +87,7 @@ type remote struct {
 	learn  func() error // what CatchUp does
 }
 
-func (r *remote) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+func (r *remote) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (logapi.Log, error) {
 	log, err := r.Engine.Open(ctx, logNumber, m)
 	if logNumber != 1 {
 		return log, err
@@ -97,7 +96,7 @@ func (r *remote) Open(ctx context.Context, logNumber uint64, m engine.Machine) (
 }
 
 type remoteLog struct {
-	engine.Log
+	logapi.Log
 	r *remote
 }
 
@@ -193,7 +192,7 @@ func TestUpdateGivenUpStaysPrepared(t *testing.T) {
 // slowLogs is an engine that takes an hour to open the log of a queue.
 type slowLogs struct{ bourse.Engine }
 
-func (e slowLogs) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+func (e slowLogs) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (logapi.Log, error) {
 	if logNumber > 2 {
 		<-time.After(time.Hour)
 	}

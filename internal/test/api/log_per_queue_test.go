@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
@@ -26,7 +26,7 @@ import (
 
 type perQueue struct{ bourse.Engine }
 
-func (perQueue) Placement() engine.Placement { return engine.ShardPerQueue }
+func (perQueue) Placement() logapi.Placement { return logapi.ShardPerQueue }
 
 func TestShardPerQueue(t *testing.T) {
 	ctx := context.Background()
@@ -141,7 +141,7 @@ type elsewhere struct {
 	refused uint64
 }
 
-func (e elsewhere) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+func (e elsewhere) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (logapi.Log, error) {
 	log, err := e.perQueue.Open(ctx, logNumber, m)
 	if logNumber >= e.refused {
 		log = notLed{log}
@@ -149,9 +149,9 @@ func (e elsewhere) Open(ctx context.Context, logNumber uint64, m engine.Machine)
 	return log, err
 }
 
-type notLed struct{ engine.Log }
+type notLed struct{ logapi.Log }
 
-func (notLed) Propose(engine.Proposal) error { return bourse.ErrNotLeader }
+func (notLed) Propose(logapi.Proposal) error { return bourse.ErrNotLeader }
 
 // If one queue has stored a message and another has not, the outcome is unknown.
 func TestPublishToSomeOfItsQueues(t *testing.T) {
@@ -264,7 +264,7 @@ type deaf struct {
 
 type deafness struct{ error }
 
-func (e deaf) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+func (e deaf) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (logapi.Log, error) {
 	log, err := e.perQueue.Open(ctx, logNumber, m)
 	if logNumber > topology.OwnLog(model.ParkingID) {
 		log = deafLog{log, e.refuse}
@@ -273,11 +273,11 @@ func (e deaf) Open(ctx context.Context, logNumber uint64, m engine.Machine) (eng
 }
 
 type deafLog struct {
-	engine.Log
+	logapi.Log
 	refuse *atomic.Value
 }
 
-func (l deafLog) Propose(p engine.Proposal) error {
+func (l deafLog) Propose(p logapi.Proposal) error {
 	if r, _ := l.refuse.Load().(deafness); r.error != nil { // also from a goroutine of the broker
 		return r.error
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
@@ -67,17 +67,17 @@ type notifyingEngine struct {
 	notify atomic.Pointer[func()]
 }
 
-func (e *notifyingEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+func (e *notifyingEngine) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (logapi.Log, error) {
 	log, err := e.Engine.Open(ctx, logNumber, m)
 	return notifyingLog{log, e}, err
 }
 
 type notifyingLog struct {
-	engine.Log
+	logapi.Log
 	e *notifyingEngine
 }
 
-func (l notifyingLog) Propose(p engine.Proposal) error {
+func (l notifyingLog) Propose(p logapi.Proposal) error {
 	if notify := l.e.notify.Load(); notify != nil {
 		p = notifyingProposal{p, *notify}
 	}
@@ -85,11 +85,11 @@ func (l notifyingLog) Propose(p engine.Proposal) error {
 }
 
 type notifyingProposal struct {
-	engine.Proposal
+	logapi.Proposal
 	notify func()
 }
 
-func (p notifyingProposal) Done(a engine.Answer, err error) {
+func (p notifyingProposal) Done(a logapi.Answer, err error) {
 	p.Proposal.Done(a, err)
 	p.notify()
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/inspect"
@@ -132,7 +132,7 @@ func TestSemanticsExclusive(t *testing.T) {
 	// The owners survive a checkpoint, and their queues are deleted with the session.
 	var state []byte
 	nodeOf(b).Replicas.First.State.Look(func(m *machine.Machine) { state = m.AppendTo(nil) })
-	m, err := machine.DecodeMachine(state, func(engine.Ref) {})
+	m, err := machine.DecodeMachine(state, func(logapi.Ref) {})
 	require.NoError(t, err)
 	def, _ := m.Topology.Queue("theirs")
 	require.Equal(t, nodeOf(b).Mode.Session()+2, m.Topology.Owner(def.ID))
@@ -161,7 +161,7 @@ type deposed struct {
 	away atomic.Bool
 }
 
-func (e *deposed) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+func (e *deposed) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (logapi.Log, error) {
 	log, err := e.perQueue.Open(ctx, logNumber, m)
 	if logNumber == 1 {
 		log = deposedLog{log, &e.away}
@@ -170,11 +170,11 @@ func (e *deposed) Open(ctx context.Context, logNumber uint64, m engine.Machine) 
 }
 
 type deposedLog struct {
-	engine.Log
+	logapi.Log
 	away *atomic.Bool
 }
 
-func (l deposedLog) Propose(p engine.Proposal) error {
+func (l deposedLog) Propose(p logapi.Proposal) error {
 	if l.away.Load() {
 		return bourse.ErrNotLeader
 	}

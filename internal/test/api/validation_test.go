@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
@@ -815,4 +815,4 @@ func TestOptionsRefused(t *testing.T) {
 // placed is an engine with a placement that does not exist.
 type placed struct{ bourse.Engine }
 
-func (placed) Placement() engine.Placement { return 7 }
+func (placed) Placement() logapi.Placement { return 7 }

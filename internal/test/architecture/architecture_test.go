@@ -69,7 +69,7 @@ var calendarFiles = []string{
 // partImports is what a part of a queue may import. No part imports package machine, or another part except the backlog.
 var partImports = []string{
 	"engine", "internal/model", "internal/route", "internal/wire", "internal/invariant", "internal/btree", "internal/machine/backlog",
-	"internal/machine/trees",
+	"internal/machine/trees", "internal/logapi",
 }
 
 // linkedModules are the only modules that a program with a broker links. Tests may also use testModules.
@@ -92,7 +92,6 @@ func forTestsOnly(folder string) bool {
 
 // otherTestPackages serve only tests, although they are not under internal/test.
 var otherTestPackages = []string{
-	"engine/enginetest", // public, for the tests of custom engines
 	"replicate/test/internal/faults",
 }
 
@@ -124,7 +123,7 @@ func (s *source) dir() string { return path.Dir(s.path) }
 // isTestCode reports whether s is part of a test, and so may import packages for tests and use the real clock and file system. The
 // simulator is not: a seed must replay its runs, so it follows the rules of the code that it simulates.
 func (s *source) isTestCode() bool {
-	return s.isTest() || s.under("engine/enginetest", "replicate/test/internal/faults", "outbox/dbtest") ||
+	return s.isTest() || s.under("replicate/test/internal/faults", "outbox/dbtest") ||
 		strings.Contains("/"+s.path, "/internal/test/") && !s.under("internal/test/sim")
 }
 
@@ -219,11 +218,9 @@ func TestArchitecture(t *testing.T) {
 		}
 	})
 	t.Run("linked modules", func(t *testing.T) {
-		for _, pkg := range []string{".", "./engine/enginetest"} {
-			for _, m := range linkedBy(t, pkg) {
-				if !slices.Contains(linkedModules, m) {
-					t.Errorf("a user of package %s links module %s", pkg, m)
-				}
+		for _, m := range linkedBy(t, ".") {
+			if !slices.Contains(linkedModules, m) {
+				t.Errorf("a user of the root package links module %s", m)
 			}
 		}
 	})

@@ -21,12 +21,14 @@ var layout = map[string]struct {
 			"internal/outbound", "internal/jobs/orphan", "internal/jobs/collect", "internal/jobhealth", "internal/diskhealth", "internal/offsite",
 			// These only serve to open a backend; see checkBackend.
 			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair", "internal/offline/backupfile",
+			"internal/logapi",
 		}},
 	"internal/jobs/pool": {tests: append([]string{".", "storage", "internal/machine"}, testModules...), imports: []string{
 		"engine", "internal/model", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
 		"internal/guard", "internal/meter", "internal/jobs/collect", "internal/logging", "internal/jobhealth", "internal/diskhealth",
 	}},
-	"internal/direct":     {imports: []string{"engine", "internal/model"}},
+	"internal/logapi":     {imports: []string{"engine"}},
+	"internal/direct":     {imports: []string{"internal/logapi", "engine", "internal/model"}},
 	"internal/diskhealth": {tests: testModules, imports: []string{"engine", "internal/errtext", "internal/model"}},
 	"internal/jobhealth":  {tests: testModules, imports: []string{"internal/model", "internal/clock", "internal/logging"}},
 	"internal/jobs/collect": {
@@ -38,34 +40,35 @@ var layout = map[string]struct {
 		"engine", "storage", "internal/admit", "internal/backend", "internal/chans", "internal/clock", "internal/cron", "internal/errtext",
 		"internal/guard", "internal/invariant", "internal/localengine", "internal/logging", "internal/machine", "internal/model",
 		"internal/payload", "internal/topology", "internal/embedded/brokerenv", "internal/embedded/commandlog",
-		"internal/embedded/consumer", "internal/embedded/replica", "internal/embedded/replicaset",
+		"internal/embedded/consumer", "internal/embedded/replica", "internal/embedded/replicaset", "internal/logapi",
 	}},
 	"internal/embedded/replicaset": {tests: append([]string{"internal/codec"}, testModules...), imports: []string{
 		"engine", "internal/backend", "internal/chans", "internal/errtext", "internal/invariant", "internal/localengine",
 		"internal/logging", "internal/machine", "internal/model", "internal/topology", "internal/embedded/brokerenv",
 		"internal/embedded/commandlog", "internal/embedded/replica", "internal/embedded/replicastate", "internal/offline/export",
-		"internal/clock", "internal/diskhealth", "internal/wire", "internal/offsite", "internal/direct",
+		"internal/clock", "internal/diskhealth", "internal/wire", "internal/offsite", "internal/direct", "internal/logapi",
 	}},
 	"internal/embedded/replica": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
 		"engine", "internal/admit", "internal/backend", "internal/chans", "internal/clock", "internal/codec", "internal/errtext",
 		"internal/invariant", "internal/localengine", "internal/machine", "internal/meter", "internal/model", "internal/outbound",
 		"internal/payload", "internal/topology", "internal/wire", "internal/embedded/brokerenv", "internal/embedded/commandlog",
 		"internal/machine/history", "storage",
-		"internal/embedded/consumer", "internal/embedded/replicastate",
+		"internal/embedded/consumer", "internal/embedded/replicastate", "internal/logapi",
 	}},
 	"internal/embedded/consumer": {tests: append([]string{"internal/clock"}, testModules...), imports: []string{
 		"internal/diskhealth",
 		"engine", "storage", "internal/backend", "internal/btree", "internal/chans", "internal/errtext", "internal/invariant",
 		"internal/localengine", "internal/machine", "internal/model", "internal/outbound", "internal/payload", "internal/wire",
 		"internal/embedded/brokerenv", "internal/embedded/commandlog", "internal/embedded/replicastate", "internal/jobs/suspect",
+		"internal/logapi",
 	}},
-	"internal/jobs/suspect": {tests: testModules, imports: []string{"engine", "internal/model"}},
+	"internal/jobs/suspect": {tests: testModules, imports: []string{"internal/logapi", "engine", "internal/model"}},
 	"internal/jobs/jobsearch": {tests: testModules, imports: []string{
 		"engine", "internal/backend", "internal/errtext", "internal/model", "internal/topology",
 	}},
 	"internal/embedded/commandlog": {tests: append([]string{"internal/clock"}, testModules...), imports: []string{
 		"engine", "internal/chans", "internal/errtext", "internal/localengine", "internal/machine", "internal/model", "internal/payload",
-		"internal/embedded/brokerenv", "storage", "internal/direct", "internal/backend",
+		"internal/embedded/brokerenv", "storage", "internal/direct", "internal/backend", "internal/logapi",
 	}},
 	"internal/embedded/replicastate": {tests: append([]string{"engine"}, testModules...), imports: []string{
 		"internal/invariant", "internal/machine", "internal/model", "internal/embedded/brokerenv",
@@ -79,11 +82,11 @@ var layout = map[string]struct {
 	"internal/offline/export": {tests: testModules, imports: []string{
 		"engine", "storage", "internal/model", "internal/topology", "internal/machine", "internal/errtext", "internal/localengine",
 		"internal/payload", "internal/cron",
-		"internal/wire",
+		"internal/wire", "internal/logapi",
 	}},
 	"internal/offline/split": {imports: []string{
 		"engine", "storage", "internal/model", "internal/topology", "internal/machine", "internal/errtext", "internal/wire",
-		"internal/localengine",
+		"internal/localengine", "internal/logapi",
 	}},
 	"internal/codec": {imports: []string{
 		"engine", "storage", "internal/model", "internal/route", "internal/errtext", "internal/wire", "internal/backend",
@@ -91,7 +94,7 @@ var layout = map[string]struct {
 	"internal/backend": {tests: testModules, imports: []string{
 		"engine", "internal/model", "internal/topology", "internal/errtext", "internal/chans", "internal/payload", "internal/clock",
 		"internal/route", "internal/jobhealth",
-		"internal/outbound", "storage",
+		"internal/outbound", "storage", "internal/logapi",
 	}},
 	// These two forward to the packages that the released versions of replicate know under their former paths.
 	"internal/export": {imports: []string{"internal/offline/export"}},
@@ -99,16 +102,16 @@ var layout = map[string]struct {
 
 	"internal/offline/repair": {tests: append([]string{"."}, testModules...), imports: []string{
 		"engine", "storage", "internal/model", "internal/topology", "internal/machine", "internal/errtext", "internal/wire",
-		"internal/localengine", "internal/payload",
+		"internal/localengine", "internal/payload", "internal/logapi",
 	}},
 	"internal/payload": {tests: append([]string{"internal/invariant"}, testModules...), imports: []string{
-		"engine", "storage", "internal/model", "internal/errtext", "internal/wire", "github.com/klauspost/compress",
+		"engine", "storage", "internal/model", "internal/errtext", "internal/wire", "github.com/klauspost/compress", "internal/logapi",
 	}},
 	"internal/localengine": {tests: testModules, imports: []string{
 		"engine", "storage", "internal/model", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant",
 		"internal/logging",
 		"internal/backend", "internal/chans", "internal/clock", "internal/admit", "internal/diskhealth", "internal/offsite/logcopy",
-		"internal/offsite",
+		"internal/offsite", "internal/logapi",
 	}},
 	"internal/offsite": {tests: testModules, imports: []string{
 		"engine", "storage", "internal/backend", "internal/chans", "internal/clock", "internal/errtext", "internal/guard",
@@ -137,7 +140,7 @@ var layout = map[string]struct {
 		"engine", "internal/model", "internal/topology", "internal/route", "internal/errtext", "internal/wire", "internal/invariant",
 		"internal/btree", "internal/machine/backlog", "internal/machine/flowgraph",
 		"internal/machine/history", "internal/machine/ledger", "internal/machine/groups", "internal/machine/dedup",
-		"internal/machine/status", "internal/machine/journal", "internal/machine/health", "internal/machine/trees",
+		"internal/machine/status", "internal/machine/journal", "internal/machine/health", "internal/machine/trees", "internal/logapi",
 	}},
 	"internal/machine/ledger":  {tests: testModules, imports: partImports},
 	"internal/machine/groups":  {tests: testModules, imports: partImports},
@@ -147,19 +150,22 @@ var layout = map[string]struct {
 	"internal/machine/health":  {tests: testModules, imports: partImports},
 	"internal/machine/trees":   {tests: testModules, imports: partImports},
 	"internal/machine/backlog": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
-		"engine", "internal/model", "internal/wire", "internal/invariant", "internal/btree",
+		"engine", "internal/model", "internal/wire", "internal/invariant", "internal/btree", "internal/logapi",
 	}},
-	"internal/machine/history": {tests: testModules, imports: []string{"engine", "internal/model", "internal/wire"}},
+	"internal/machine/history": {tests: testModules, imports: []string{"internal/logapi", "engine", "internal/model", "internal/wire"}},
 	"internal/machine/flowgraph": {tests: testModules, imports: []string{
-		"engine", "internal/model", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
+		"engine", "internal/model", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree", "internal/logapi",
 	}},
 	"internal/machine/simulation": {tests: []string{
-		"engine", "internal/btree", "internal/machine", "internal/model", "internal/topology", "internal/route",
+		"engine", "internal/btree", "internal/machine", "internal/model", "internal/topology", "internal/route", "internal/logapi",
 	}},
 	"internal/topology": {tests: testModules, imports: []string{
 		"engine", "internal/model", "internal/route", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
+		"internal/logapi",
 	}},
-	"internal/model": {tests: testModules, imports: []string{"engine", "internal/route", "internal/wire", "internal/invariant"}},
+	"internal/model": {tests: testModules, imports: []string{
+		"engine", "internal/logapi", "internal/route", "internal/wire", "internal/invariant",
+	}},
 	"internal/route": {tests: testModules, imports: []string{
 		"internal/rabbitmq/amqpprop",
 		"engine", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
@@ -192,7 +198,7 @@ var layout = map[string]struct {
 		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/rabbitmq/amqpprop", "internal/jobs/orphan",
 		"admin/internal",
 		"internal/model", "internal/rabbitmq/amqpdefs", "internal/advice", "internal/server/httplimit", "internal/clock",
-		"internal/jobs/identity", "internal/credential", "internal/server/basicauth",
+		"internal/jobs/identity", "internal/credential", "internal/server/basicauth", "internal/logapi",
 	}},
 	"admin/internal/jsonc":    {tests: testModules},
 	"admin/internal/apierror": {imports: []string{".", "internal/backend", "internal/model"}, tests: testModules},
@@ -218,7 +224,7 @@ var layout = map[string]struct {
 		"internal/errtext",
 		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload", "internal/codec",
 		"internal/credential", "internal/outbound", "internal/server/accept", "internal/rabbitmq/amqpprop", "internal/jobs/suspect",
-		"internal/jobhealth",
+		"internal/jobhealth", "internal/logapi",
 	}},
 	"amqp": {below: true, imports: []string{
 		".", "amqp", "internal/clock", "internal/rabbitmq/amqpnote", "internal/credential", "internal/outbound", "internal/server/accept",
@@ -236,7 +242,6 @@ var layout = map[string]struct {
 	"internal/test":          {below: true, imports: append([]string{"./..."}, testModules...), tests: linkedModules},
 	"internal/test/sim":      {tests: testModules},                      // judges the state machine without sharing code with it
 	"internal/test/crossvet": {imports: []string{"golang.org/x/tools"}}, // a module of its own
-	"engine/enginetest":      {imports: []string{"engine"}, tests: []string{"."}},
 
 	"amqp/internal/differential": {tests: append([]string{".", "admin", "amqp", "internal/rabbitmq/amqpdefs"}, testModules...)},
 	"amqp/internal/deploymenttest": {tests: append([]string{
@@ -253,7 +258,7 @@ var layout = map[string]struct {
 	"amqp/clienttest": {tests: []string{".", "amqp", "amqp/amqptest", "*"}},
 
 	"internal/server/accept":     {tests: testModules, imports: []string{"internal/clock"}},
-	"internal/advice":            {tests: testModules, imports: []string{"engine"}},
+	"internal/advice":            {tests: testModules, imports: []string{"internal/logapi", "engine"}},
 	"internal/rabbitmq/amqpnote": {},
 	"internal/rabbitmq/amqpargs": {tests: testModules, imports: []string{".", "internal/rabbitmq/amqpnote", "internal/model"}},
 	"internal/rabbitmq/pcre":     {imports: []string{matcherModule}, tests: testModules},
@@ -304,7 +309,7 @@ var layout = map[string]struct {
 	// The fault harness asks the backend whether its process has opened a shared directory itself.
 	"replicate/test/internal/faults": {below: true, imports: []string{
 		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/test/flowtest", "flow",
-		"durable", "internal/offsite", "internal/test/buckettest", "*",
+		"durable", "internal/offsite", "internal/test/buckettest", "*", "internal/logapi",
 	}},
 	// Users' tests import it, so it brings no test library with it.
 	"replicate/replicatetest":           {tests: testModules, imports: []string{".", "replicate"}},
@@ -319,6 +324,7 @@ var layout = map[string]struct {
 		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "internal/jobhealth",
 		"internal/direct", "internal/server/accept",
 		"internal/diskhealth", "internal/bytesize", "internal/guard", "internal/diskhealth/occupy", "internal/offline/backupfile", "*",
+		"internal/logapi",
 	}},
 }
 

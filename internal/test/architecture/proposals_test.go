@@ -1,7 +1,7 @@
 package architecture_test
 
 // A log finds the optional methods of a proposal by type assertions. One that is forgotten or misspelt therefore compiles, and may show
-// only on a full disk. So each kind of proposal says here which it needs. The comment of engine.Proposal explains them.
+// only on a full disk. So each kind of proposal says here which it needs. The comment of logapi.Proposal explains them.
 
 import (
 	"fmt"
@@ -104,7 +104,7 @@ func typesOf(fields *ast.FieldList) string {
 
 // methodsOf returns the methods of a type, with those that it embeds. outer has the types that embed it.
 func (all declarations) methodsOf(name string, outer ...string) map[string]string {
-	if name == "engine.Proposal" { // a wrapper hides the optional methods of what it wraps
+	if name == "logapi.Proposal" { // a wrapper hides the optional methods of what it wraps
 		return map[string]string{"AppendTo": "", "Durable": "", "Done": ""}
 	}
 	methods := map[string]string{}
@@ -117,7 +117,7 @@ func (all declarations) methodsOf(name string, outer ...string) map[string]strin
 	return methods
 }
 
-// checkProposals compares the types that implement engine.Proposal with a table like proposals.
+// checkProposals compares the types that implement logapi.Proposal with a table like proposals.
 func checkProposals(files []*source, table map[string]needs) (found []string) {
 	all := declarations{}
 	for _, s := range files {
@@ -126,7 +126,7 @@ func checkProposals(files []*source, table map[string]needs) (found []string) {
 		}
 		for name := range optionalMethods {
 			if s.path == "engine/engine.go" && !strings.Contains(s.text, "//   - "+name+"(") {
-				found = append(found, "the comment of engine.Proposal does not explain "+name)
+				found = append(found, "the comment of logapi.Proposal does not explain "+name)
 			}
 		}
 	}
@@ -140,7 +140,7 @@ func checkProposals(files []*source, table map[string]needs) (found []string) {
 		delete(unseen, name)
 		row := table[name]
 		if row.why == "" {
-			found = append(found, name+" is a proposal: add it to the table proposals; engine.Proposal explains the methods")
+			found = append(found, name+" is a proposal: add it to the table proposals; logapi.Proposal explains the methods")
 			continue
 		}
 		for _, method := range slices.Sorted(maps.Keys(optionalMethods)) {
@@ -170,7 +170,7 @@ func TestProposalsCatches(t *testing.T) {
 		{"sound", proposal + "func (base) Frees() bool", frees, ""},
 		{"no proposal", base, nil, ""},
 		{"new kind", proposal, nil, "add it to the table"},
-		{"wrapper", "package p\ntype job struct{ engine.Proposal }", nil, "add it to the table"},
+		{"wrapper", "package p\ntype job struct{ logapi.Proposal }", nil, "add it to the table"},
 		{"forgotten method", proposal, frees, "needs the method Frees"},
 		{"wrong signature", proposal + "func (job) Frees() error", frees, "needs the method Frees"},
 		{"further method", proposal + "func (job) Frees() bool\nfunc (base) Early() bool", frees, "has the method Early"},

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
@@ -92,7 +92,7 @@ func PerQueue(e bourse.Engine) bourse.Engine { return perQueue{e} }
 
 type perQueue struct{ bourse.Engine }
 
-func (perQueue) Placement() engine.Placement { return engine.ShardPerQueue }
+func (perQueue) Placement() logapi.Placement { return logapi.ShardPerQueue }
 
 // Crashed returns fs as a killed process leaves it: all written data is there.
 func Crashed(fs *storage.MemFS) *storage.MemFS {

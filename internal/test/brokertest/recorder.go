@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -12,14 +12,14 @@ import (
 // with them.
 type Recorder struct {
 	Watched
-	Opened  func(engine.Log)                      // may be nil
-	Applied func(*engine.Entry, *machine.Machine) // called on the log's goroutine, with a command and a copy of the state after it
+	Opened  func(logapi.Log)                      // may be nil
+	Applied func(*logapi.Entry, *machine.Machine) // called on the log's goroutine, with a command and a copy of the state after it
 
 	replayed atomic.Bool
 }
 
 // Open implements bourse.Engine.
-func (r *Recorder) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+func (r *Recorder) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (logapi.Log, error) {
 	r.Machine = m
 	log, err := r.Engine.Open(ctx, logNumber, recordedMachine{m, r})
 	if err == nil && r.Opened != nil {
@@ -29,7 +29,7 @@ func (r *Recorder) Open(ctx context.Context, logNumber uint64, m engine.Machine)
 }
 
 type recordedMachine struct {
-	engine.Machine
+	logapi.Machine
 	r *Recorder
 }
 
@@ -38,7 +38,7 @@ func (m recordedMachine) Lead(leads bool) {
 	m.Machine.Lead(leads)
 }
 
-func (m recordedMachine) Apply(bodies engine.Bodies, entries []engine.Entry) {
+func (m recordedMachine) Apply(bodies logapi.Bodies, entries []logapi.Entry) {
 	if !m.r.replayed.Load() {
 		m.Machine.Apply(bodies, entries)
 		return

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
@@ -49,11 +49,11 @@ func References(b *bourse.Broker) error {
 // Recover recovers a local log without a broker and returns the resulting state. It returns an error unless the log counts exactly the
 // references that the queues hold, plus those of an unfinished purge. It panics if the state breaks an invariant.
 func Recover(dir string, opts bourse.LocalOptions) (*machine.Machine, error) {
-	return RecoverEach(dir, opts, func(*engine.Entry, *machine.Machine) {})
+	return RecoverEach(dir, opts, func(*logapi.Entry, *machine.Machine) {})
 }
 
 // RecoverEach is Recover, and calls applied with each command that it replays, and with the state after it.
-func RecoverEach(dir string, opts bourse.LocalOptions, applied func(*engine.Entry, *machine.Machine)) (*machine.Machine, error) {
+func RecoverEach(dir string, opts bourse.LocalOptions, applied func(*logapi.Entry, *machine.Machine)) (*machine.Machine, error) {
 	e, err := bourse.NewLocalEngine(dir, opts)
 	if err != nil {
 		return nil, err
@@ -68,7 +68,7 @@ func RecoverEach(dir string, opts bourse.LocalOptions, applied func(*engine.Entr
 
 // bareMachine applies commands and nothing else.
 type bareMachine struct {
-	applied func(*engine.Entry, *machine.Machine)
+	applied func(*logapi.Entry, *machine.Machine)
 
 	mu sync.Mutex // guards m while the engine is open, because the engine may take a checkpoint
 	m  *machine.Machine
@@ -81,7 +81,7 @@ func (b *bareMachine) check(e bourse.Engine) error {
 	held := b.m.PendingFrees()
 	for _, q := range b.m.Order {
 		held += q.Size() + len(q.HeldSteps())
-		q.RecordRefs(func(engine.Ref) { held++ })
+		q.RecordRefs(func(logapi.Ref) { held++ })
 	}
 	counts, ok := e.(interface{ Stats() bourse.StorageStats })
 	if !ok {
@@ -93,8 +93,8 @@ func (b *bareMachine) check(e bourse.Engine) error {
 	return nil
 }
 
-// Apply implements engine.Machine.
-func (b *bareMachine) Apply(bodies engine.Bodies, entries []engine.Entry) {
+// Apply implements logapi.Machine.
+func (b *bareMachine) Apply(bodies logapi.Bodies, entries []logapi.Entry) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i := range entries {
@@ -112,10 +112,10 @@ func (b *bareMachine) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	}
 }
 
-// Lead implements engine.Machine.
+// Lead implements logapi.Machine.
 func (b *bareMachine) Lead(bool) {}
 
-// Snapshot implements engine.Machine.
+// Snapshot implements logapi.Machine.
 func (b *bareMachine) Snapshot() (io.WriterTo, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -133,13 +133,13 @@ func (s snapshot) WriteTo(w io.Writer) (n int64, err error) {
 	return n, err
 }
 
-// Restore implements engine.Machine.
-func (b *bareMachine) Restore(bodies engine.Bodies, r io.Reader) error {
+// Restore implements logapi.Machine.
+func (b *bareMachine) Restore(bodies logapi.Bodies, r io.Reader) error {
 	all, err := io.ReadAll(r)
 	if err != nil {
 		return err
 	}
-	m, err := machine.DecodeMachine(all, func(ref engine.Ref) { bodies.Keep(ref, 1) })
+	m, err := machine.DecodeMachine(all, func(ref logapi.Ref) { bodies.Keep(ref, 1) })
 	if err == nil {
 		b.m = m
 	}
@@ -149,11 +149,11 @@ func (b *bareMachine) Restore(bodies engine.Bodies, r io.Reader) error {
 // Watched is an engine with one log that remembers the machine of that log.
 type Watched struct {
 	bourse.Engine
-	Machine engine.Machine // set by Open
+	Machine logapi.Machine // set by Open
 }
 
 // Open implements bourse.Engine.
-func (w *Watched) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+func (w *Watched) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (logapi.Log, error) {
 	w.Machine = m
 	return w.Engine.Open(ctx, logNumber, m)
 }
@@ -168,5 +168,5 @@ func (w *Watched) State() (*machine.Machine, error) {
 	if _, err := snapshot.WriteTo(&b); err != nil {
 		return nil, err
 	}
-	return machine.DecodeMachine(b.Bytes(), func(engine.Ref) {})
+	return machine.DecodeMachine(b.Bytes(), func(logapi.Ref) {})
 }

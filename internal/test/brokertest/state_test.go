@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/storage"
 )
@@ -20,17 +20,17 @@ type halting struct {
 	later   chan struct{}
 }
 
-func (e *halting) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+func (e *halting) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (logapi.Log, error) {
 	log, err := e.Engine.Open(ctx, logNumber, m)
 	return haltingLog{log, e}, err
 }
 
 type haltingLog struct {
-	engine.Log
+	logapi.Log
 	e *halting
 }
 
-func (l haltingLog) Propose(p engine.Proposal) error {
+func (l haltingLog) Propose(p logapi.Proposal) error {
 	if l.e.stopped.Load() && !p.Durable() {
 		<-l.e.later
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // call is one proposal and its outcome.
@@ -113,7 +114,7 @@ func (cs *calls) close() {
 	}
 }
 
-// AppendTo implements engine.Proposal.
+// AppendTo implements logapi.Proposal.
 func (c *call) AppendTo(dst []byte) []byte {
 	c.to.mu.Lock()
 	c.appended++
@@ -121,11 +122,11 @@ func (c *call) AppendTo(dst []byte) []byte {
 	return append(dst, c.cmd...)
 }
 
-// Durable implements engine.Proposal.
+// Durable implements logapi.Proposal.
 func (c *call) Durable() bool { return c.durable }
 
-// Done implements engine.Proposal.
-func (c *call) Done(a engine.Answer, err error) {
+// Done implements logapi.Proposal.
+func (c *call) Done(a logapi.Answer, err error) {
 	cs := c.to
 	busy := cs.s.m.busy.Load() != 0
 	line, applied := cs.s.m.line(a.Code)

@@ -1,8 +1,8 @@
-// Package enginetest implements the conformance suite that engine/enginetest publishes. It also exports the suite's parts, which the tests
+// Package enginetest is the conformance suite for the implementations of logapi.Engine. It also exports the suite's parts, which the tests
 // of package replicate use by themselves.
 //
 // Each case uses the suite's own [Machine], which is small and deterministic. It records every command in order, and reports the calls
-// that package engine forbids. [Memory] is the smallest engine that passes. The suite's own tests inject faults into that engine, and
+// that package logapi forbids. [Memory] is the smallest engine that passes. The suite's own tests inject faults into that engine, and
 // require that the suite detects each of them.
 //
 //   - cases.go: the cases

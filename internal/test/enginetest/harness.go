@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // TB is the part of testing.TB that the cases use. Fatalf must not return.
@@ -18,11 +18,11 @@ type TB interface {
 	Cleanup(func())
 }
 
-// Harness is one engine under test. Its storage outlives its Close. The public Harness of engine/enginetest must have all these fields.
+// Harness is one engine under test. Its storage outlives its Close.
 type Harness struct {
 	// Open opens the engine. The first call starts with empty storage. Later calls use the
 	// storage that the previous engine left when it was closed.
-	Open func() (engine.Engine, error)
+	Open func() (logapi.Engine, error)
 
 	// Snapshot makes the engine take a snapshot of an open replica. It returns when a reopen
 	// would start from that snapshot. It is nil if the engine cannot take one on request, and
@@ -31,7 +31,7 @@ type Harness struct {
 
 	// Follower returns a log of the open replica on a node that does not lead it. It is nil if
 	// the engine has no such nodes.
-	Follower func(replica uint64) (engine.Log, error)
+	Follower func(replica uint64) (logapi.Log, error)
 
 	// Held counts the commands that the engine holds for an open replica because of
 	// Bodies.Keep. It is nil if the engine cannot count them.
@@ -63,7 +63,7 @@ func Run(t *testing.T, open func(t *testing.T) Harness) {
 type rig struct {
 	TB
 	Harness
-	engine engine.Engine
+	engine logapi.Engine
 }
 
 func newRig(tb TB, h Harness) *rig {
@@ -101,7 +101,7 @@ func (r *rig) stop() {
 type subject struct {
 	*rig
 	replica uint64
-	log     engine.Log
+	log     logapi.Log
 	m       *Machine
 }
 

@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // A command starts with one byte for the operation and eight bytes for the id that the suite
@@ -38,7 +38,7 @@ type Line struct {
 // Body is one kept command.
 type Body struct {
 	Ordinal uint64 // of the command, from 1
-	Ref     engine.Ref
+	Ref     logapi.Ref
 	Size    int
 	Sum     [32]byte
 	Refs    int // references held
@@ -98,8 +98,8 @@ func (m *Machine) enter(call string) (leave func()) {
 	}
 }
 
-// Apply implements engine.Machine.
-func (m *Machine) Apply(bodies engine.Bodies, entries []engine.Entry) {
+// Apply implements logapi.Machine.
+func (m *Machine) Apply(bodies logapi.Bodies, entries []logapi.Entry) {
 	defer m.enter("Apply")()
 	if len(entries) == 0 {
 		m.problem("Apply of nothing")
@@ -109,7 +109,7 @@ func (m *Machine) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	}
 }
 
-func (m *Machine) apply(bodies engine.Bodies, e *engine.Entry) {
+func (m *Machine) apply(bodies logapi.Bodies, e *logapi.Entry) {
 	m.applied++
 	if last := m.last(); e.Index <= last.Index {
 		m.problem("Entry.Index %d after %d", e.Index, last.Index)
@@ -157,7 +157,7 @@ func (m *Machine) apply(bodies engine.Bodies, e *engine.Entry) {
 	default:
 		m.problem("command %d starts with %q", ordinal, op)
 	}
-	e.Answer = engine.Answer{Code: ordinal, Data: binary.LittleEndian.AppendUint64(nil, line.Hash)}
+	e.Answer = logapi.Answer{Code: ordinal, Data: binary.LittleEndian.AppendUint64(nil, line.Hash)}
 }
 
 func (m *Machine) last() Line {
@@ -167,7 +167,7 @@ func (m *Machine) last() Line {
 	return Line{}
 }
 
-// Lead implements engine.Machine.
+// Lead implements logapi.Machine.
 func (m *Machine) Lead(leading bool) {
 	defer m.enter("Lead")()
 	if leading == m.leading {
@@ -182,7 +182,7 @@ func (m *Machine) Lead(leading bool) {
 	}
 }
 
-// Snapshot implements engine.Machine.
+// Snapshot implements logapi.Machine.
 func (m *Machine) Snapshot() (io.WriterTo, error) {
 	defer m.enter("Snapshot")()
 	return writer{state{Lines: slices.Clone(m.state.Lines), Bodies: maps.Clone(m.state.Bodies)}}, nil
@@ -198,8 +198,8 @@ func (w writer) WriteTo(to io.Writer) (int64, error) {
 	return buf.WriteTo(to)
 }
 
-// Restore implements engine.Machine.
-func (m *Machine) Restore(bodies engine.Bodies, r io.Reader) error {
+// Restore implements logapi.Machine.
+func (m *Machine) Restore(bodies logapi.Bodies, r io.Reader) error {
 	defer m.enter("Restore")()
 	all, err := io.ReadAll(r)
 	if err != nil {

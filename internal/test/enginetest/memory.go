@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // Disk is the storage of an engine of [Memory]. It outlives the engine. Only one engine may use
@@ -47,11 +48,11 @@ func Memory(d *Disk) *MemoryEngine {
 	return &MemoryEngine{disk: d, open: map[uint64]*memoryLog{}}
 }
 
-// Placement implements engine.Engine.
-func (e *MemoryEngine) Placement() engine.Placement { return engine.OneShard }
+// Placement implements logapi.Engine.
+func (e *MemoryEngine) Placement() logapi.Placement { return logapi.OneShard }
 
-// Open implements engine.Engine.
-func (e *MemoryEngine) Open(ctx context.Context, replica uint64, m engine.Machine) (engine.Log, error) {
+// Open implements logapi.Engine.
+func (e *MemoryEngine) Open(ctx context.Context, replica uint64, m logapi.Machine) (logapi.Log, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if err := ctx.Err(); err != nil && !e.disk.has(ignoreContext) {
@@ -89,7 +90,7 @@ func (e *MemoryEngine) Open(ctx context.Context, replica uint64, m engine.Machin
 	return l, nil
 }
 
-// Close implements engine.Engine.
+// Close implements logapi.Engine.
 func (e *MemoryEngine) Close() error {
 	e.mu.Lock()
 	if e.closed && e.disk.has(closeOnce) {
@@ -128,7 +129,7 @@ type memoryLog struct {
 	engine  *MemoryEngine
 	replica uint64
 	file    *replicaFile
-	m       engine.Machine
+	m       logapi.Machine
 	done    chan struct{} // closed by run at its end
 
 	machine sync.Mutex // held for every call of m; taken before file.mu
@@ -144,14 +145,14 @@ type memoryLog struct {
 }
 
 type memoryCall struct {
-	p   engine.Proposal
+	p   logapi.Proposal
 	cmd []byte
 }
 
 const memoryRoom = 1 << 20 // bytes pending before Propose waits
 
-// Propose implements engine.Log.
-func (l *memoryLog) Propose(p engine.Proposal) error {
+// Propose implements logapi.Log.
+func (l *memoryLog) Propose(p logapi.Proposal) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for l.bytes > memoryRoom && !l.closed {
@@ -211,7 +212,7 @@ func (l *memoryLog) commit(batch []memoryCall) {
 		f.cmds = append(f.cmds, c.cmd)
 	}
 	f.mu.Unlock()
-	entries := make([]engine.Entry, len(batch))
+	entries := make([]logapi.Entry, len(batch))
 	l.buf = l.buf[:0]
 	for _, c := range batch {
 		l.buf = append(l.buf, c.cmd...)
@@ -220,7 +221,7 @@ func (l *memoryLog) commit(batch []memoryCall) {
 	for i, c := range batch {
 		n := at + len(c.cmd)
 		index := next + uint64(i)
-		entries[i] = engine.Entry{Index: index, Ref: engine.Ref(index), Cmd: l.buf[at:n:n]}
+		entries[i] = logapi.Entry{Index: index, Ref: logapi.Ref(index), Cmd: l.buf[at:n:n]}
 		if d.has(sameIndex) {
 			entries[i].Index = next
 		}
@@ -228,7 +229,7 @@ func (l *memoryLog) commit(batch []memoryCall) {
 	}
 	if d.has(earlyDone) {
 		for _, c := range batch {
-			c.p.Done(engine.Answer{Code: next, Data: make([]byte, 8)}, nil)
+			c.p.Done(logapi.Answer{Code: next, Data: make([]byte, 8)}, nil)
 		}
 	}
 	l.apply(entries)
@@ -245,7 +246,7 @@ func (l *memoryLog) commit(batch []memoryCall) {
 		case d.has(wrongAnswer) && i > 0:
 			a = entries[i-1].Answer
 		case d.has(doneError) && i == 3:
-			c.p.Done(engine.Answer{}, engine.ErrUnknownOutcome)
+			c.p.Done(logapi.Answer{}, engine.ErrUnknownOutcome)
 			continue
 		case d.has(doneBackwards):
 			i = len(batch) - 1 - i
@@ -263,7 +264,7 @@ func (l *memoryLog) closing() bool {
 }
 
 // apply passes the entries to the machine and then overwrites the commands.
-func (l *memoryLog) apply(entries []engine.Entry) {
+func (l *memoryLog) apply(entries []logapi.Entry) {
 	if len(entries) == 0 {
 		return
 	}
@@ -277,7 +278,7 @@ func (l *memoryLog) apply(entries []engine.Entry) {
 
 type memoryBodies struct{ l *memoryLog }
 
-func (b memoryBodies) Keep(ref engine.Ref, n int) {
+func (b memoryBodies) Keep(ref logapi.Ref, n int) {
 	if m, ok := b.l.m.(*Machine); ok && b.l.engine.disk.has(unlockedSnapshot) {
 		for b.l.snapshots.Load() > 0 && m.busy.Load() == 1 { // until Snapshot runs concurrently with this Apply
 			runtime.Gosched()
@@ -288,7 +289,7 @@ func (b memoryBodies) Keep(ref engine.Ref, n int) {
 	b.l.file.refs[uint64(ref)] += n
 }
 
-func (b memoryBodies) Free(ref engine.Ref) {
+func (b memoryBodies) Free(ref logapi.Ref) {
 	f := b.l.file
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -359,13 +360,13 @@ func (l *memoryLog) recover() error {
 		covered--
 	}
 	f.mu.Lock()
-	var entries []engine.Entry
+	var entries []logapi.Entry
 	for i, c := range f.cmds {
 		index := 1 + uint64(i)
 		if index <= covered && snapshot != nil {
 			continue
 		}
-		entries = append(entries, engine.Entry{Index: index, Ref: engine.Ref(index), Cmd: bytes.Clone(c)})
+		entries = append(entries, logapi.Entry{Index: index, Ref: logapi.Ref(index), Cmd: bytes.Clone(c)})
 	}
 	f.mu.Unlock()
 	if n := len(entries); n > 0 {
@@ -383,8 +384,8 @@ func (l *memoryLog) recover() error {
 	return nil
 }
 
-// Read implements engine.Log.
-func (l *memoryLog) Read(ref engine.Ref, _ int, dst []byte) ([]byte, error) {
+// Read implements logapi.Log.
+func (l *memoryLog) Read(ref logapi.Ref, _ int, dst []byte) ([]byte, error) {
 	f := l.file
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -401,7 +402,7 @@ func (l *memoryLog) Read(ref engine.Ref, _ int, dst []byte) ([]byte, error) {
 	return append(dst, f.cmds[i]...), nil
 }
 
-// Close implements engine.Log.
+// Close implements logapi.Log.
 func (l *memoryLog) Close() error {
 	l.mu.Lock()
 	l.closed = true

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/buckettest"
@@ -56,11 +56,11 @@ type oracle struct {
 
 func newOracle(store *buckettest.Store, wait bool) *oracle {
 	o := &oracle{store: store, wait: wait, seed: maphash.MakeSeed(), states: map[uint64]state{}, fates: map[string]*fate{}}
-	o.noteState(&engine.Entry{}, machine.NewMachine(machine.RoleAll, topology.New(topology.Limits{})))
+	o.noteState(&logapi.Entry{}, machine.NewMachine(machine.RoleAll, topology.New(topology.Limits{})))
 	return o
 }
 
-func (o *oracle) noteState(command *engine.Entry, m *machine.Machine) {
+func (o *oracle) noteState(command *logapi.Entry, m *machine.Machine) {
 	hash := maphash.Bytes(o.seed, m.AppendTo(nil))
 	o.mu.Lock()
 	defer o.mu.Unlock()

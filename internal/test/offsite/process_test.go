@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/buckettest"
@@ -150,7 +150,7 @@ func (p *process) open() (err error) {
 }
 
 // applied sometimes delays the log's commit goroutine, so that fsyncs and uploads get ahead of the state.
-func (p *process) applied(command *engine.Entry, m *machine.Machine) {
+func (p *process) applied(command *logapi.Entry, m *machine.Machine) {
 	p.s.oracle.noteState(command, m)
 	if p.s.applyTakes > 0 && p.dice.oneIn(8) {
 		_ = brokertest.Takes(ctx, p.dice.upTo(p.s.applyTakes))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -20,7 +21,7 @@ type Resizer struct {
 	bourse.Engine
 
 	mu     sync.Mutex
-	report engine.Report
+	report logapi.Report
 }
 
 // New returns an engine for Options.Engine.
@@ -29,7 +30,7 @@ func New(t testing.TB) *Resizer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &Resizer{Engine: e, report: engine.Report{Voters: 3}}
+	r := &Resizer{Engine: e, report: logapi.Report{Voters: 3}}
 	for node := uint64(1); node <= 4; node++ {
 		r.report.Members = append(r.report.Members,
 			engine.MemberStats{Node: node, Address: fmt.Sprintf("node%d:7000", node), State: engine.MemberUp, Role: engine.RoleVoter})
@@ -48,8 +49,8 @@ func (*Resizer) Slept() time.Duration                  { return 0 }
 func (*Resizer) Groups() int                           { return 1 }
 func (*Resizer) OnRemoval(func(context.Context) error) {}
 
-// Report implements engine.Monitor.
-func (r *Resizer) Report() engine.Report {
+// Report implements logapi.Monitor.
+func (r *Resizer) Report() logapi.Report {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	report := r.report

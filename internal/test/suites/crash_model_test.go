@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
@@ -102,7 +102,7 @@ func settlementOf(cmd []byte, m *machine.Machine) settlement {
 }
 
 type awaitedState struct {
-	ref   engine.Ref
+	ref   logapi.Ref
 	index int
 }
 
@@ -116,7 +116,7 @@ func (h *crashHistory) hash(m *machine.Machine) uint64 { return maphash.Bytes(h.
 
 // record adds the state after a command. Some kinds of commands must be durable as soon as the log lets users see them, since a consumer
 // must not see what a crash can undo.
-func (h *crashHistory) record(cmd []byte, ref engine.Ref, m *machine.Machine) {
+func (h *crashHistory) record(cmd []byte, ref logapi.Ref, m *machine.Machine) {
 	state := h.hash(m)
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -157,8 +157,8 @@ func (h *crashHistory) follow(log *localengine.Log) {
 func (h *crashHistory) recorder(e bourse.Engine) *brokertest.Recorder {
 	return &brokertest.Recorder{
 		Watched: brokertest.Watched{Engine: e},
-		Opened:  func(log engine.Log) { h.follow(log.(*localengine.Log)) },
-		Applied: func(c *engine.Entry, m *machine.Machine) { h.record(c.Cmd, c.Ref, m) },
+		Opened:  func(log logapi.Log) { h.follow(log.(*localengine.Log)) },
+		Applied: func(c *logapi.Entry, m *machine.Machine) { h.record(c.Cmd, c.Ref, m) },
 	}
 }
 

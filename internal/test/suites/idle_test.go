@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
@@ -37,16 +37,16 @@ type countedEngine struct {
 	*kindCounts
 }
 
-func (e countedEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+func (e countedEngine) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (logapi.Log, error) {
 	return e.Engine.Open(ctx, logNumber, countedMachine{m, e.kindCounts})
 }
 
 type countedMachine struct {
-	engine.Machine
+	logapi.Machine
 	*kindCounts
 }
 
-func (m countedMachine) Apply(bodies engine.Bodies, entries []engine.Entry) {
+func (m countedMachine) Apply(bodies logapi.Bodies, entries []logapi.Entry) {
 	m.mu.Lock()
 	for i := range entries {
 		m.n[entries[i].Cmd[0]]++

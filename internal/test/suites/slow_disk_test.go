@@ -20,8 +20,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
@@ -386,9 +386,9 @@ func TestAWrappedEngineDeliversNothingEarly(t *testing.T) {
 
 type wrappedEngine struct{ bourse.Engine }
 
-func (e wrappedEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+func (e wrappedEngine) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (logapi.Log, error) {
 	log, err := e.Engine.Open(ctx, logNumber, m)
-	return struct{ engine.Log }{log}, err
+	return struct{ logapi.Log }{log}, err
 }
 
 // A Get that gives up during the fsync must not keep the message from others.

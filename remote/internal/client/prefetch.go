@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/internal/wire"
@@ -37,7 +38,7 @@ func (k deliveryKey) tag() uint64   { return uint64(k >> 1) }
 func (k deliveryKey) overlay() bool { return k&1 != 0 }
 
 func (d *consumer) arrive(r *wire.Reader, bytes int) {
-	got := backend.Delivery{Ref: engine.Ref(bytes)}
+	got := backend.Delivery{Ref: logapi.Ref(bytes)}
 	protocol.DecodeDelivery(r, &got)
 	content := r.Rest()
 	if got.Overlay {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -155,7 +156,7 @@ type (
 	// Replacing and Replaying leave out the history of a message. The server reads it itself, so that a client cannot forge it.
 	Replacing struct {
 		Locator backend.Locator
-		Ref     engine.Ref
+		Ref     logapi.Ref
 		Message model.Message // only Body, Headers and Timestamp count
 	}
 	Replaying struct{ Moves []backend.Locator }

@@ -13,8 +13,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/storage"
@@ -126,7 +126,7 @@ type blockTable struct {
 	dead     int
 	bytes    int64              // size of the blocks that are not dead
 	commands int                // number of commands that have references
-	overflow map[engine.Ref]int // references beyond maxRefs
+	overflow map[logapi.Ref]int // references beyond maxRefs
 }
 
 // block is a block with the reference counts of its commands. It is held in the log while live is above 0. When live falls below
@@ -156,7 +156,7 @@ func (b *block) find(offset uint32) (int, bool) {
 }
 
 // kept returns the block of a command and the command's position in refs. It returns nil if the command has no references.
-func (t *blockTable) kept(ref engine.Ref) (*block, int) {
+func (t *blockTable) kept(ref logapi.Ref) (*block, int) {
 	index, offset := raftentry.SplitRef(ref)
 	if b := t.find(index); b != nil {
 		if i, ok := b.find(offset); ok && b.refs[i]&maxRefs > 0 {
@@ -166,7 +166,7 @@ func (t *blockTable) kept(ref engine.Ref) (*block, int) {
 	return nil, 0
 }
 
-func (t *blockTable) keep(b *block, ref engine.Ref, n int) {
+func (t *blockTable) keep(b *block, ref logapi.Ref, n int) {
 	invariant.Check(n > 0, "Keep of no references")
 	_, offset := raftentry.SplitRef(ref)
 	i, ok := b.find(offset)
@@ -185,14 +185,14 @@ func (t *blockTable) keep(b *block, ref engine.Ref, n int) {
 	b.refs[i] = offset<<8 | uint32(min(had+n, maxRefs))
 	if had+n > maxRefs {
 		if t.overflow == nil {
-			t.overflow = map[engine.Ref]int{}
+			t.overflow = map[logapi.Ref]int{}
 		}
 		t.overflow[ref] += had + n - maxRefs
 	}
 }
 
 // free removes one reference to a command. It returns the command's block if that has no references left, and otherwise nil.
-func (t *blockTable) free(ref engine.Ref) *block {
+func (t *blockTable) free(ref logapi.Ref) *block {
 	b, i := t.kept(ref)
 	invariant.Check(b != nil, "Free of a command that is not held")
 	if t.overflow[ref] > 0 {
@@ -239,7 +239,7 @@ func (l *InLog) Len() int {
 	return l.commands
 }
 
-// Memory implements engine.Weighed.
+// Memory implements logapi.Weighed.
 func (l *InLog) Memory() int64 {
 	const blockBytes = 96 // in the table, and in the list of the last snapshot
 	l.mu.Lock()
@@ -277,7 +277,7 @@ func (l *InLog) Garbage(applied, limit uint64, keep int64) (cut uint64, frees in
 }
 
 // Read implements Store.
-func (l *InLog) Read(ref engine.Ref, dst []byte) ([]byte, error) {
+func (l *InLog) Read(ref logapi.Ref, dst []byte) ([]byte, error) {
 	_, offset := raftentry.SplitRef(ref)
 	for tried := storage.Position(0); ; {
 		l.mu.Lock()
@@ -318,14 +318,14 @@ func (l *InLog) Close() {
 }
 
 // Applying implements Store.
-func (l *InLog) Applying(entries []engine.Entry) engine.Bodies { return &logApplying{l, entries} }
+func (l *InLog) Applying(entries []logapi.Entry) logapi.Bodies { return &logApplying{l, entries} }
 
 type logApplying struct {
 	*InLog
-	entries []engine.Entry // in the order of their refs
+	entries []logapi.Entry // in the order of their refs
 }
 
-func (a *logApplying) Keep(ref engine.Ref, n int) {
+func (a *logApplying) Keep(ref logapi.Ref, n int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	index, _ := raftentry.SplitRef(ref)
@@ -368,7 +368,7 @@ func (a *logApplying) hold(index uint64) raftlog.Block {
 	return b
 }
 
-func (a *logApplying) Free(ref engine.Ref) {
+func (a *logApplying) Free(ref logapi.Ref) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	b := a.free(ref)

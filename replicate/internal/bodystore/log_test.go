@@ -14,7 +14,7 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
@@ -30,10 +30,10 @@ type bodyModel struct {
 	fs    *storage.MemFS
 	rnd   *rand.Rand
 	index uint64
-	refs  map[engine.Ref]int
+	refs  map[logapi.Ref]int
 }
 
-func commandAt(ref engine.Ref) []byte { return testkit.Body(int(ref % 9973)) }
+func commandAt(ref logapi.Ref) []byte { return testkit.Body(int(ref % 9973)) }
 
 func (m *bodyModel) open(fs *storage.MemFS) {
 	store, err := raftlog.Open("log", raftlog.Options{Storage: storage.Options{FS: fs, SegmentBytes: 64 << 10}, CheckpointBytes: 1})
@@ -106,7 +106,7 @@ func (m *bodyModel) ship() string {
 }
 
 func TestBodiesInTheLog(t *testing.T) {
-	m := &bodyModel{Checker: testkit.Check(t), rnd: rand.New(rand.NewPCG(1, 2)), refs: map[engine.Ref]int{}}
+	m := &bodyModel{Checker: testkit.Check(t), rnd: rand.New(rand.NewPCG(1, 2)), refs: map[logapi.Ref]int{}}
 	m.open(new(storage.MemFS))
 	for round := range 60 {
 		m.apply()

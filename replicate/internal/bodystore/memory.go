@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // body is a command that the machine keeps.
@@ -22,11 +22,11 @@ type body struct {
 // InMemory is a Store that keeps the commands in memory. It copies them, since Raft reuses its buffers after Apply.
 type InMemory struct {
 	mu   sync.RWMutex
-	held map[engine.Ref]*body
+	held map[logapi.Ref]*body
 }
 
 // NewInMemory returns an empty store.
-func NewInMemory() *InMemory { return &InMemory{held: map[engine.Ref]*body{}} }
+func NewInMemory() *InMemory { return &InMemory{held: map[logapi.Ref]*body{}} }
 
 // Len implements Store.
 func (b *InMemory) Len() int {
@@ -36,7 +36,7 @@ func (b *InMemory) Len() int {
 }
 
 // Read appends the command at ref to dst.
-func (b *InMemory) Read(ref engine.Ref, dst []byte) ([]byte, error) {
+func (b *InMemory) Read(ref logapi.Ref, dst []byte) ([]byte, error) {
 	b.mu.RLock()
 	x := b.held[ref]
 	b.mu.RUnlock()
@@ -51,7 +51,7 @@ func (b *InMemory) Read(ref engine.Ref, dst []byte) ([]byte, error) {
 
 // Command is a kept command in a snapshot.
 type Command struct {
-	Ref  engine.Ref
+	Ref  logapi.Ref
 	Data []byte
 }
 
@@ -71,21 +71,21 @@ func (b *InMemory) Capture(m *Captured) {
 func (b *InMemory) Close() {}
 
 // Applying implements Store.
-func (b *InMemory) Applying(entries []engine.Entry) engine.Bodies { return memoryApplying{b, entries} }
+func (b *InMemory) Applying(entries []logapi.Entry) logapi.Bodies { return memoryApplying{b, entries} }
 
 // Restoring implements Store.
 func (b *InMemory) Restoring(<-chan struct{}) Restorer {
-	return &memoryRestorer{of: b, found: map[engine.Ref]*body{}, held: map[engine.Ref]*body{}}
+	return &memoryRestorer{of: b, found: map[logapi.Ref]*body{}, held: map[logapi.Ref]*body{}}
 }
 
-// memoryApplying is the engine.Bodies for one call of Apply. Keep accepts the commands that are being applied and those that
+// memoryApplying is the logapi.Bodies for one call of Apply. Keep accepts the commands that are being applied and those that
 // are already kept.
 type memoryApplying struct {
 	*InMemory
-	entries []engine.Entry // in the order of their refs
+	entries []logapi.Entry // in the order of their refs
 }
 
-func (a memoryApplying) Keep(ref engine.Ref, n int) {
+func (a memoryApplying) Keep(ref logapi.Ref, n int) {
 	invariant.Check(n > 0, "Keep of %d references", n)
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -93,19 +93,19 @@ func (a memoryApplying) Keep(ref engine.Ref, n int) {
 		x.refs += n
 		return
 	}
-	i, ok := slices.BinarySearchFunc(a.entries, ref, func(e engine.Entry, ref engine.Ref) int { return cmp.Compare(e.Ref, ref) })
+	i, ok := slices.BinarySearchFunc(a.entries, ref, func(e logapi.Entry, ref logapi.Ref) int { return cmp.Compare(e.Ref, ref) })
 	invariant.Check(ok, "Keep of command %d, which is neither applied now nor held", ref)
 	data := append([]byte(nil), a.entries[i].Cmd...)
 	a.held[ref] = &body{data: data, sum: crc32.Checksum(data, castagnoli), refs: n}
 }
 
-func (a memoryApplying) Free(ref engine.Ref) {
+func (a memoryApplying) Free(ref logapi.Ref) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	freeBody(a.held, ref)
 }
 
-func freeBody(held map[engine.Ref]*body, ref engine.Ref) {
+func freeBody(held map[logapi.Ref]*body, ref logapi.Ref) {
 	x := held[ref]
 	invariant.Check(x != nil, "Free of command %d, which is not held", ref)
 	x.refs--
@@ -117,12 +117,12 @@ func freeBody(held map[engine.Ref]*body, ref engine.Ref) {
 // memoryRestorer is the Restorer of InMemory.
 type memoryRestorer struct {
 	of      *InMemory
-	found   map[engine.Ref]*body
-	held    map[engine.Ref]*body
-	missing engine.Ref // the first command that Keep did not find, or 0
+	found   map[logapi.Ref]*body
+	held    map[logapi.Ref]*body
+	missing logapi.Ref // the first command that Keep did not find, or 0
 }
 
-func (r *memoryRestorer) Keep(ref engine.Ref, n int) {
+func (r *memoryRestorer) Keep(ref logapi.Ref, n int) {
 	invariant.Check(n > 0, "Keep of %d references", n)
 	x := r.found[ref]
 	if x == nil {
@@ -133,9 +133,9 @@ func (r *memoryRestorer) Keep(ref engine.Ref, n int) {
 	x.refs += n
 }
 
-func (r *memoryRestorer) Free(ref engine.Ref) { freeBody(r.held, ref) }
+func (r *memoryRestorer) Free(ref logapi.Ref) { freeBody(r.held, ref) }
 
-func (r *memoryRestorer) Add(ref engine.Ref, cmd []byte) error {
+func (r *memoryRestorer) Add(ref logapi.Ref, cmd []byte) error {
 	r.found[ref] = &body{data: slices.Clone(cmd), sum: crc32.Checksum(cmd, castagnoli)}
 	return nil
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
@@ -25,7 +25,7 @@ type pinnedBlocks struct {
 }
 
 // Pin implements Store.
-func (l *InLog) Pin(index uint64) engine.Pinned {
+func (l *InLog) Pin(index uint64) logapi.Pinned {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := &pinnedBlocks{index: index, store: l.store, blocks: l.list(true), at: -1}
@@ -36,7 +36,7 @@ func (l *InLog) Pin(index uint64) engine.Pinned {
 
 func (p *pinnedBlocks) Index() uint64 { return p.index }
 
-func (p *pinnedBlocks) Read(ref engine.Ref, dst []byte) (_ []byte, err error) {
+func (p *pinnedBlocks) Read(ref logapi.Ref, dst []byte) (_ []byte, err error) {
 	index, offset := raftentry.SplitRef(ref)
 	if p.at < 0 || p.blocks[p.at].Index != index {
 		i, ok := slices.BinarySearchFunc(p.blocks, index, ByIndex)
@@ -65,7 +65,7 @@ type pinnedMemory struct {
 }
 
 // Pin implements Store.
-func (b *InMemory) Pin(index uint64) engine.Pinned {
+func (b *InMemory) Pin(index uint64) logapi.Pinned {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	return &pinnedMemory{index: index, bodies: InMemory{held: maps.Clone(b.held)}}
@@ -73,7 +73,7 @@ func (b *InMemory) Pin(index uint64) engine.Pinned {
 
 func (p *pinnedMemory) Index() uint64 { return p.index }
 
-func (p *pinnedMemory) Read(ref engine.Ref, dst []byte) ([]byte, error) {
+func (p *pinnedMemory) Read(ref logapi.Ref, dst []byte) ([]byte, error) {
 	return p.bodies.Read(ref, dst)
 }
 

@@ -6,7 +6,7 @@ import (
 
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
@@ -128,7 +128,7 @@ type logRestorer struct {
 	of   *InLog
 	stop <-chan struct{}
 	blockTable
-	missing engine.Ref // a command that Keep did not find, or 0
+	missing logapi.Ref // a command that Keep did not find, or 0
 
 	packer       Packer
 	index        uint64 // of the commands in packer
@@ -150,7 +150,7 @@ func (r *logRestorer) AddOwn() error {
 	return nil
 }
 
-func (r *logRestorer) Add(ref engine.Ref, cmd []byte) (err error) {
+func (r *logRestorer) Add(ref logapi.Ref, cmd []byte) (err error) {
 	index, offset := raftentry.SplitRef(ref)
 	if index != r.index {
 		err = r.flush(putBytes)
@@ -187,7 +187,7 @@ func (r *logRestorer) flush(least int) error {
 	return err
 }
 
-func (r *logRestorer) Keep(ref engine.Ref, n int) {
+func (r *logRestorer) Keep(ref logapi.Ref, n int) {
 	index, _ := raftentry.SplitRef(ref)
 	if b := r.find(index); b != nil {
 		r.keep(b, ref, n)
@@ -196,7 +196,7 @@ func (r *logRestorer) Keep(ref engine.Ref, n int) {
 	}
 }
 
-func (r *logRestorer) Free(ref engine.Ref) { r.free(ref) }
+func (r *logRestorer) Free(ref logapi.Ref) { r.free(ref) }
 
 func (r *logRestorer) Restore(f func() error) error {
 	if err := r.flush(1); err != nil {

@@ -7,7 +7,7 @@ import (
 	"io"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -18,13 +18,13 @@ type Store interface {
 	// Len returns the number of kept commands.
 	Len() int
 	// Read appends the command at ref to dst.
-	Read(ref engine.Ref, dst []byte) ([]byte, error)
+	Read(ref logapi.Ref, dst []byte) ([]byte, error)
 	// Applying returns the Bodies for one call of Apply. Its Keep accepts the given entries, and commands that are kept already.
-	Applying(entries []engine.Entry) engine.Bodies
+	Applying(entries []logapi.Entry) logapi.Bodies
 	// Capture adds to m what a snapshot needs.
 	Capture(m *Captured)
 	// Pin keeps the current commands readable until the pin is released. It does not copy them.
-	Pin(index uint64) engine.Pinned
+	Pin(index uint64) logapi.Pinned
 	// Restoring begins to replace all commands. stop ends a wait for disk space.
 	Restoring(stop <-chan struct{}) Restorer
 	Close()
@@ -32,9 +32,9 @@ type Store interface {
 
 // Restorer collects the commands of a snapshot. Its Keep accepts only the commands that were added.
 type Restorer interface {
-	engine.Bodies
+	logapi.Bodies
 	// Add copies a command. They come in the order of their refs.
-	Add(ref engine.Ref, cmd []byte) error
+	Add(ref logapi.Ref, cmd []byte) error
 	// AddOwn adds the commands in this node's log to which its last snapshot refers.
 	AddOwn() error
 	// Restore calls f, which calls Keep. If f succeeds, the kept commands replace those of the store. Reads wait meanwhile, since the
@@ -56,7 +56,7 @@ func BadSnapshot(format string, args ...any) error {
 }
 
 // missingCommand returns the error for a command that a snapshot lacks, or nil if ref is 0.
-func missingCommand(ref engine.Ref) error {
+func missingCommand(ref logapi.Ref) error {
 	if ref == 0 {
 		return nil
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
@@ -15,7 +15,7 @@ import (
 )
 
 // eachStore runs a test on both kinds of store, each of which keeps the command "body" at ref.
-func eachStore(t *testing.T, test func(c testkit.Checker, s Store, ref engine.Ref)) {
+func eachStore(t *testing.T, test func(c testkit.Checker, s Store, ref logapi.Ref)) {
 	log, err := raftlog.Open("log", raftlog.Options{Storage: storage.Options{FS: new(storage.MemFS), SegmentBytes: 64 << 10}})
 	testkit.Check(t).OK(err)
 	defer func() { testkit.Check(t).OK(log.Close()) }()
@@ -34,7 +34,7 @@ func eachStore(t *testing.T, test func(c testkit.Checker, s Store, ref engine.Re
 }
 
 func TestPinOutlivesTheLastReference(t *testing.T) {
-	eachStore(t, func(c testkit.Checker, s Store, ref engine.Ref) {
+	eachStore(t, func(c testkit.Checker, s Store, ref logapi.Ref) {
 		pin := s.Pin(1)
 		defer pin.Release()
 		s.Applying(nil).Free(ref)
@@ -46,9 +46,9 @@ func TestPinOutlivesTheLastReference(t *testing.T) {
 }
 
 func TestFailedRestoreChangesNothing(t *testing.T) {
-	eachStore(t, func(c testkit.Checker, s Store, ref engine.Ref) {
+	eachStore(t, func(c testkit.Checker, s Store, ref logapi.Ref) {
 		added, failure := raftentry.RefAt(2, 30), errors.New("the machine refuses the snapshot")
-		restore := func(keep engine.Ref, result error) error {
+		restore := func(keep logapi.Ref, result error) error {
 			r := s.Restoring(nil)
 			defer r.End()
 			c.OK(r.Add(added, []byte("new")))

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/storage"
 )
@@ -121,7 +121,7 @@ func (s *Monitor) minQuorum(state *State, of func(peers.SpaceReport) int64, full
 }
 
 // AddsData reports whether a proposal makes the stored data grow.
-func AddsData(p engine.Proposal) bool {
+func AddsData(p logapi.Proposal) bool {
 	f, ok := p.(storage.Freer)
 	return p.Durable() && (!ok || !f.Frees())
 }
@@ -131,7 +131,7 @@ func AddsData(p engine.Proposal) bool {
 // proposals that add data to the group. After a success the caller must call Spend.
 //
 // Admit is called for every proposal, and takes no lock.
-func (s *Monitor) Admit(groupID uint64, p engine.Proposal, blocked error) (wait bool, _ error) {
+func (s *Monitor) Admit(groupID uint64, p logapi.Proposal, blocked error) (wait bool, _ error) {
 	state := s.State()
 	group := state.groups[groupID]
 	if blocked != nil {

@@ -10,7 +10,7 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/peers"
@@ -64,7 +64,7 @@ func newFakeNode(t *testing.T, free int64) *fakeNode {
 
 // proposal is a publish, unless it frees or moves data.
 type proposal struct {
-	engine.Proposal
+	logapi.Proposal
 	frees, moves bool
 }
 

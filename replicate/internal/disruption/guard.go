@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/diskhealth"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/health"
 	"github.com/boursemq/bourse/replicate/internal/members"
@@ -46,7 +47,7 @@ type Env struct {
 	Tables   *members.Tables
 
 	// Needs returns what the queues ask of each group. It reads all queues.
-	Needs func() []engine.Need
+	Needs func() []logapi.Need
 
 	// Leads reports whether the node leads the metadata group.
 	Leads func() bool

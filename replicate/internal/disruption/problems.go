@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
@@ -20,7 +21,7 @@ type problemWatch struct {
 	grace time.Duration // so that a lost ping or an election raises nothing
 
 	since   map[problems.Key]time.Time // of the states that held in the last round
-	needs   []engine.Need
+	needs   []logapi.Need
 	needsAt time.Time
 }
 
@@ -90,7 +91,7 @@ func (w *problemWatch) findings(now time.Time) map[problems.Key]finding {
 }
 
 // singleCopy describes the only voter of a cluster that wants several. The text is empty if there is no such voter.
-func singleCopy(r engine.Report) (voter uint64, text string) {
+func singleCopy(r logapi.Report) (voter uint64, text string) {
 	var voters []uint64
 	for _, m := range r.Members {
 		if m.Role != engine.RoleSpare {

@@ -6,12 +6,13 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/diskhealth"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/safety"
 )
 
 // Report returns the report of package health, with what follows from newcomers and reservations. It does not wait for the network.
-func (g *Guard) Report() engine.Report {
+func (g *Guard) Report() logapi.Report {
 	r, table := g.env.Health.Report(), g.env.Cluster.Table()
 	if table == nil {
 		return r
@@ -46,7 +47,7 @@ func (g *Guard) safety(table *membership.Table) safety.Cluster {
 	return g.safetyOf(g.env.Health.Report(), table)
 }
 
-func (g *Guard) safetyOf(r engine.Report, table *membership.Table) safety.Cluster {
+func (g *Guard) safetyOf(r logapi.Report, table *membership.Table) safety.Cluster {
 	s := safety.Cluster{Table: table, Layout: g.env.Cluster.Layout(), Nodes: map[uint64]safety.Node{}, Names: g.env.Cluster.Names()}
 	s.Links = g.env.Peers.AllLinks(g.env.NodeID, g.env.Cluster.PeerIDs())
 	for _, m := range r.Members {

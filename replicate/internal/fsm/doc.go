@@ -1,5 +1,5 @@
 // Package fsm is the state machine that Dragonboat runs for each Raft group. It filters out duplicate and out-of-order batches, passes the
-// commands of the others to a engine.Machine, and writes and restores snapshots. The metadata group also applies the member table and the
+// commands of the others to a logapi.Machine, and writes and restores snapshots. The metadata group also applies the member table and the
 // layout here.
 //
 // Each batch is applied exactly once and in the order of its epoch or stream, however often and in whatever order it reaches the log. After

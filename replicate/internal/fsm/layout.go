@@ -3,7 +3,7 @@ package fsm
 import (
 	"encoding/json"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 )
@@ -14,7 +14,7 @@ func (r *Replica) changeLayout(payload []byte) (result uint64) {
 	if json.Unmarshal(payload[raftentry.HeaderBytes:], &change) != nil {
 		return resultStale
 	}
-	next := r.position.layout.After(change, func() []engine.Need { return needsOf(r.machine) })
+	next := r.position.layout.After(change, func() []logapi.Need { return needsOf(r.machine) })
 	if next == nil {
 		return resultStale
 	}
@@ -23,8 +23,8 @@ func (r *Replica) changeLayout(payload []byte) (result uint64) {
 	return ResultApplied
 }
 
-func needsOf(m engine.Machine) []engine.Need {
-	if needer, ok := m.(engine.Needer); ok {
+func needsOf(m logapi.Machine) []logapi.Need {
+	if needer, ok := m.(logapi.Needer); ok {
 		return needer.Needs()
 	}
 	return nil

@@ -9,8 +9,8 @@ import (
 
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/bodystore"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
@@ -23,7 +23,7 @@ import (
 // with the lock of the replica held.
 type Observer interface {
 	// Applied is called when the commands of a batch were applied. entries contains their answers.
-	Applied(epoch, seq uint64, entries []engine.Entry)
+	Applied(epoch, seq uint64, entries []logapi.Entry)
 	// Opened is called when an epoch was opened. All earlier epochs are over.
 	Opened(epoch uint64)
 	// Began is called when a stream has begun.
@@ -37,7 +37,7 @@ type Observer interface {
 	Skipped(epoch uint64)
 }
 
-// Replica is the state machine of a Raft group on this node. It passes the commands to a engine.Machine. Raft makes one
+// Replica is the state machine of a Raft group on this node. It passes the commands to a logapi.Machine. Raft makes one
 // call at a time, except that SaveSnapshot runs beside the others.
 type Replica struct {
 	groupID  uint64
@@ -59,7 +59,7 @@ type Replica struct {
 
 	// mu is held during every call of the machine and of Proposal.Done, so that these calls never overlap. See Lock.
 	mu       chansync.Mutex
-	machine  engine.Machine
+	machine  logapi.Machine
 	detached bool // the machine is not called any more
 	retired  bool // the node has given up the replica, so Dragonboat's remaining calls are ignored
 	position position
@@ -69,7 +69,7 @@ type Replica struct {
 	marks  []mark // places among the newest entries, in order, for CompactTo
 
 	// Only Update uses these buffers.
-	entries []engine.Entry
+	entries []logapi.Entry
 	spans   []span
 }
 
@@ -88,7 +88,7 @@ type Env struct {
 	LayoutApplied func(*layout.Layout)
 
 	// Applied is called when the machine has applied the commands up to an index.
-	Applied func(group, index uint64, m engine.Machine)
+	Applied func(group, index uint64, m logapi.Machine)
 
 	// KeepsBodies reports whether the machine may outlive the replica, and still read its bodies. Close then leaves them open.
 	KeepsBodies func() bool
@@ -147,7 +147,7 @@ const (
 var _ sm.IConcurrentStateMachine = (*Replica)(nil)
 
 // New returns the state machine of a group. It keeps bodies in memory until SetBodies is called. observer may be nil.
-func New(groupID uint64, m engine.Machine, observer Observer, env Env) *Replica {
+func New(groupID uint64, m logapi.Machine, observer Observer, env Env) *Replica {
 	if observer == nil {
 		observer = unobserved{}
 	}
@@ -427,7 +427,7 @@ func (r *Replica) Renew() {
 // unobserved is the observer of a replica for which nobody waits.
 type unobserved struct{}
 
-func (unobserved) Applied(uint64, uint64, []engine.Entry) {}
+func (unobserved) Applied(uint64, uint64, []logapi.Entry) {}
 func (unobserved) Opened(uint64)                          {}
 func (unobserved) Began(uint64)                           {}
 func (unobserved) Noted(raftentry.Note)                   {}

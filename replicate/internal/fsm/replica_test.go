@@ -12,7 +12,7 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
@@ -25,7 +25,7 @@ import (
 // recorder is an Observer that records its calls.
 type recorder struct{ notes []string }
 
-func (w *recorder) Applied(epoch, seq uint64, entries []engine.Entry) {
+func (w *recorder) Applied(epoch, seq uint64, entries []logapi.Entry) {
 	w.notes = append(w.notes, fmt.Sprintf("applied %d/%d %d", epoch, seq, len(entries)))
 }
 func (w *recorder) Opened(epoch uint64)    { w.notes = append(w.notes, fmt.Sprintf("opened %d", epoch)) }

@@ -13,7 +13,7 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/bodystore"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/layout"
@@ -224,7 +224,7 @@ func (c *chunkWriter) end() error {
 }
 
 // readSnapshot restores m and the commands that it keeps, and returns the position.
-func readSnapshot(from io.Reader, files []sm.SnapshotFile, m engine.Machine, into bodystore.Store, stop <-chan struct{}) (position, error) {
+func readSnapshot(from io.Reader, files []sm.SnapshotFile, m logapi.Machine, into bodystore.Store, stop <-chan struct{}) (position, error) {
 	r := bufio.NewReaderSize(from, chunkBytes)
 	fail := func(format string, args ...any) (position, error) {
 		return position{}, bodystore.BadSnapshot(format, args...)
@@ -294,7 +294,7 @@ func readKept(r io.Reader, n uint64, into bodystore.Restorer, stop <-chan struct
 		if _, err := io.ReadFull(r, b[:]); err != nil {
 			return bodystore.BadSnapshot("kept command %d of %d: %v", i+1, n, err)
 		}
-		ref, size := engine.Ref(binary.LittleEndian.Uint64(b[:])), binary.LittleEndian.Uint32(b[8:])
+		ref, size := logapi.Ref(binary.LittleEndian.Uint64(b[:])), binary.LittleEndian.Uint32(b[8:])
 		if size > raftentry.MaxCommandBytes {
 			return bodystore.BadSnapshot("kept command %d of %d has %d bytes", i+1, n, size)
 		}

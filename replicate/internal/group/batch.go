@@ -7,7 +7,7 @@ import (
 
 	"github.com/lni/dragonboat/v4"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 )
@@ -15,7 +15,7 @@ import (
 // batch is a batch of commands on its way into the log.
 type batch struct {
 	payload   []byte
-	proposals []engine.Proposal // one for each command
+	proposals []logapi.Proposal // one for each command
 	buffer    *[batchRoom]byte  // holds payload if that is to be recycled; guarded by Log.mu
 
 	// filling is read-locked under Log.mu by a proposer that is about to copy its body into payload.
@@ -67,13 +67,13 @@ func (b *batch) recycleLocked() {
 	}
 }
 
-// headAppender is the optional method of an engine.Proposal that leaves out a body.
+// headAppender is the optional method of an logapi.Proposal that leaves out a body.
 type headAppender interface {
 	AppendHead(dst []byte) (head, body []byte)
 }
 
 // encode returns the command of p in two parts. If there is room, head is already where add puts it.
-func (b *batch) encode(p engine.Proposal) (head, body []byte) {
+func (b *batch) encode(p logapi.Proposal) (head, body []byte) {
 	behind := b.payload[len(b.payload):cap(b.payload)]
 	behind = behind[min(raftentry.LengthBytes, len(behind)):][:0]
 	if split, ok := p.(headAppender); ok {
@@ -89,7 +89,7 @@ func (b *batch) fits(n int) bool {
 }
 
 // add appends a command, and returns the gap that it leaves for a body of that size.
-func (b *batch) add(p engine.Proposal, head []byte, bodyBytes int) (gap []byte) {
+func (b *batch) add(p logapi.Proposal, head []byte, bodyBytes int) (gap []byte) {
 	b.payload = binary.LittleEndian.AppendUint32(b.payload, uint32(len(head)+bodyBytes))
 	b.payload = append(b.payload, head...)
 	at := len(b.payload)
@@ -99,7 +99,7 @@ func (b *batch) add(p engine.Proposal, head []byte, bodyBytes int) (gap []byte) 
 }
 
 // commands yields each proposal with its command.
-func (b *batch) commands(yield func(engine.Proposal, []byte) bool) {
+func (b *batch) commands(yield func(logapi.Proposal, []byte) bool) {
 	rest := b.payload[raftentry.HeaderBytes:]
 	for _, p := range b.proposals {
 		end := raftentry.LengthBytes + int(binary.LittleEndian.Uint32(rest))

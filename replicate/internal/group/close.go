@@ -95,7 +95,7 @@ func (l *Log) AwaitOthers() {
 	}
 }
 
-// Close implements engine.Log. It waits for the accepted proposals, and briefly for another node to take over the leadership. If the other
+// Close implements logapi.Log. It waits for the accepted proposals, and briefly for another node to take over the leadership. If the other
 // nodes are gone, it returns after a few seconds at most.
 func (l *Log) Close() error {
 	l.mu.Lock()

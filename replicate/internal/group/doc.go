@@ -1,4 +1,4 @@
-// Package group implements engine.Log on a Raft group, and keeps the open logs of a node. It is the write path: a Log collects proposals
+// Package group implements logapi.Log on a Raft group, and keeps the open logs of a node. It is the write path: a Log collects proposals
 // into batches, passes them to Dragonboat or to a host, sends again what was lost, and tells each proposer its outcome.
 //
 // An accepted proposal gets its outcome exactly once, in the order of the log. The comment on Log explains how, and the documentation of

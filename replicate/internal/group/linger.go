@@ -3,7 +3,7 @@ package group
 import (
 	"time"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // A Raft entry costs three nodes nine messages and three fsyncs, whether it has one command or hundreds. Three rules make entries fewer:
@@ -21,14 +21,14 @@ import (
 // maxLinger is how long a batch lingers at most.
 const maxLinger = 10 * time.Millisecond
 
-// canWait reports whether p may linger, see engine.Proposal.
-func canWait(p engine.Proposal) bool {
+// canWait reports whether p may linger, see logapi.Proposal.
+func canWait(p logapi.Proposal) bool {
 	waiter, ok := p.(interface{ CanWait() bool })
 	return ok && waiter.CanWait()
 }
 
 // noteUrgencyLocked is called when p was added to the last batch. It reports whether run has to be woken for that batch.
-func (l *Log) noteUrgencyLocked(p engine.Proposal) bool {
+func (l *Log) noteUrgencyLocked(p logapi.Proposal) bool {
 	b := l.waiting[len(l.waiting)-1]
 	due := b.urgent || b.sendAt.IsZero()
 	if !canWait(p) {

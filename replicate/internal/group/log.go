@@ -8,8 +8,8 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/client"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/compaction"
 	"github.com/boursemq/bourse/replicate/internal/fsm"
@@ -26,7 +26,7 @@ const (
 	maxUnsentBytes = 4 << 20
 )
 
-// Log is one Raft group as this node uses it, and implements engine.Log. It collects proposals into batches, sends the batches to the Raft
+// Log is one Raft group as this node uses it, and implements logapi.Log. It collects proposals into batches, sends the batches to the Raft
 // group, and reports their outcomes.
 //
 // The outcome of a batch comes from fsm.Replica.Update on this node, never from the answer to a Raft proposal, which may be lost or
@@ -128,8 +128,8 @@ type Log struct {
 }
 
 var (
-	_ engine.Asker  = (*Log)(nil)
-	_ engine.Pinner = (*Log)(nil)
+	_ logapi.Asker  = (*Log)(nil)
+	_ logapi.Pinner = (*Log)(nil)
 )
 
 // logReader is the part of dragonboat.ReadonlyLogReader that a log uses. It must not ask for the snapshot: that takes a reference, which
@@ -142,7 +142,7 @@ type logReader interface {
 // hint is what Dragonboat's listener last said about the leader.
 type hint struct{ term, leader uint64 }
 
-func newLog(groups *Registry, groupID uint64, m engine.Machine) *Log {
+func newLog(groups *Registry, groupID uint64, m logapi.Machine) *Log {
 	env := &groups.env
 	l := &Log{env: env, groups: groups, groupID: groupID, wake: make(chan struct{}, 1), ended: make(chan struct{})}
 	l.flushed = make(chan struct{})

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/compaction"
@@ -485,4 +485,4 @@ func (p proposal) AppendTo(dst []byte) []byte { return append(dst, p...) }
 
 func (p proposal) Durable() bool { return true }
 
-func (p proposal) Done(engine.Answer, error) {}
+func (p proposal) Done(logapi.Answer, error) {}

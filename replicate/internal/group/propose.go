@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 )
 
-// Propose implements engine.Log. It copies a body after it has released l.mu, so that the callers of one group do that in parallel.
-func (l *Log) Propose(p engine.Proposal) error {
+// Propose implements logapi.Log. It copies a body after it has released l.mu, so that the callers of one group do that in parallel.
+func (l *Log) Propose(p logapi.Proposal) error {
 	b, gap, body, err := l.reserve(p)
 	if len(body) > 0 {
 		copy(gap, body)
@@ -22,7 +22,7 @@ func (l *Log) Propose(p engine.Proposal) error {
 }
 
 // reserve adds p to a batch. If body is not empty, the caller must copy it into gap, and then release b.filling.
-func (l *Log) reserve(p engine.Proposal) (b *batch, gap, body []byte, _ error) {
+func (l *Log) reserve(p logapi.Proposal) (b *batch, gap, body []byte, _ error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.admitStorableLocked(p); err != nil {
@@ -55,7 +55,7 @@ func (l *Log) reserve(p engine.Proposal) (b *batch, gap, body []byte, _ error) {
 
 // admitStorableLocked waits until both the log and the disks have room for p. It returns an error if p is not accepted. It may release l.mu
 // meanwhile.
-func (l *Log) admitStorableLocked(p engine.Proposal) error {
+func (l *Log) admitStorableLocked(p logapi.Proposal) error {
 	var late <-chan time.Time
 	for {
 		if err := l.admitLocked(p); err != nil {
@@ -82,7 +82,7 @@ func (l *Log) admitStorableLocked(p engine.Proposal) error {
 }
 
 // admitLocked waits until there is room for p. It returns an error if p is not accepted.
-func (l *Log) admitLocked(p engine.Proposal) error {
+func (l *Log) admitLocked(p logapi.Proposal) error {
 	if err := l.refusalLocked(); err != nil || l.unsentBytes < maxUnsentBytes {
 		return err
 	}
@@ -150,7 +150,7 @@ func (l *Log) lastLocked() *batch {
 }
 
 // contextOf returns the context that limits how long Propose may wait for room for p, or nil if p has none.
-func contextOf(p engine.Proposal) context.Context {
+func contextOf(p logapi.Proposal) context.Context {
 	if i, ok := p.(interface{ Patience() context.Context }); ok {
 		return i.Patience()
 	}

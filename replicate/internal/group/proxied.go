@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/replicate/internal/proxy"
 )
@@ -17,8 +17,8 @@ import (
 func (l *Log) Proxied() bool { return l.client.Active() }
 
 // Sharer returns the machine of the log. It is nil if the machine cannot be used through a proxy, which dropReplica and ProxyServer check.
-func (l *Log) Sharer() engine.Sharer {
-	machine, _ := l.replica.Machine().(engine.Sharer)
+func (l *Log) Sharer() logapi.Sharer {
+	machine, _ := l.replica.Machine().(logapi.Sharer)
 	return machine
 }
 
@@ -136,10 +136,10 @@ func (l *Log) answer(b *batch, encoded []byte) {
 		return
 	}
 	for p, cmd := range b.commands {
-		if a := (engine.Answer{Code: in.Uvarint(), Data: in.Bytes()}); in.Err() == nil {
+		if a := (logapi.Answer{Code: in.Uvarint(), Data: in.Bytes()}); in.Err() == nil {
 			finish(p, cmd, a)
 		} else {
-			p.Done(engine.Answer{}, fmt.Errorf("replicate: Raft group %d: %w", l.groupID, bourse.ErrUnknownOutcome))
+			p.Done(logapi.Answer{}, fmt.Errorf("replicate: Raft group %d: %w", l.groupID, bourse.ErrUnknownOutcome))
 		}
 	}
 }
@@ -150,20 +150,20 @@ func (l *Log) ProposeForProxy(entry []byte) {
 	_, _ = l.env.Host.Propose(l.session, entry, l.env.Timing.Request())
 }
 
-// Ask implements engine.Asker.
+// Ask implements logapi.Asker.
 func (l *Log) Ask(ctx context.Context, question []byte) ([]byte, error) {
 	answer, err := l.client.Ask(ctx, question)
 	return answer, l.env.orFailure(err)
 }
 
-// Reachable implements engine.Asker.
+// Reachable implements logapi.Asker.
 func (l *Log) Reachable() bool { return l.client.Reachable() }
 
-// Host implements engine.Asker.
-func (l *Log) Host(ctx context.Context) (engine.Host, error) { return l.client.Host(ctx) }
+// Host implements logapi.Asker.
+func (l *Log) Host(ctx context.Context) (logapi.Host, error) { return l.client.Host(ctx) }
 
-// Leader implements engine.Asker.
-func (l *Log) Leader() engine.Host { return l.client.HostAt(l.groups.Leader(l.groupID)) }
+// Leader implements logapi.Asker.
+func (l *Log) Leader() logapi.Host { return l.client.HostAt(l.groups.Leader(l.groupID)) }
 
 // ProxyClient returns the proxy client of an open group, or nil.
 func (r *Registry) ProxyClient(groupID uint64) *proxy.Client {

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
-// Read implements engine.Log.
-func (l *Log) Read(ref engine.Ref, _ int, dst []byte) ([]byte, error) {
+// Read implements logapi.Log.
+func (l *Log) Read(ref logapi.Ref, _ int, dst []byte) ([]byte, error) {
 	dst, err := l.replica.Bodies().Read(ref, dst)
 	if err != nil {
 		return dst, fmt.Errorf("replicate: read from Raft group %d: %w", l.groupID, err)
@@ -20,8 +20,8 @@ func (l *Log) Read(ref engine.Ref, _ int, dst []byte) ([]byte, error) {
 	return dst, nil
 }
 
-// Pin implements engine.Pinner.
-func (l *Log) Pin(f func()) (engine.Pinned, error) {
+// Pin implements logapi.Pinner.
+func (l *Log) Pin(f func()) (logapi.Pinned, error) {
 	r := l.replica
 	r.Lock()
 	defer r.Unlock()
@@ -35,11 +35,11 @@ func (l *Log) Pin(f func()) (engine.Pinned, error) {
 
 // countedPin is a pin that Registry.HasPins knows of.
 type countedPin struct {
-	engine.Pinned
+	logapi.Pinned
 	pins *atomic.Int64
 }
 
-// Release implements engine.Pinned.
+// Release implements logapi.Pinned.
 func (p countedPin) Release() {
 	p.Pinned.Release()
 	p.pins.Add(-1)
@@ -48,7 +48,7 @@ func (p countedPin) Release() {
 // HasPins reports whether a backup reads from this node, on whichever node it runs.
 func (r *Registry) HasPins() bool { return r.pins.Load() > 0 }
 
-// CatchUp implements engine.Follower. Without a majority it waits until ctx ends.
+// CatchUp implements logapi.Follower. Without a majority it waits until ctx ends.
 func (l *Log) CatchUp(ctx context.Context) error {
 	l.hurry()
 	for {
@@ -88,7 +88,7 @@ func (l *Log) readIndex(ctx context.Context) error {
 	return l.env.Host.ReadIndex(ctx, l.groupID)
 }
 
-// Behind implements engine.Follower. It is true from each change of the leader until the next CatchUp, because the replica may have missed
+// Behind implements logapi.Follower. It is true from each change of the leader until the next CatchUp, because the replica may have missed
 // entries in between.
 func (l *Log) Behind() bool { return l.caughtUpAt.Load() != l.leaderChanges.Load()+1 }
 

@@ -20,8 +20,8 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/diskhealth"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/replicate/internal/bodystore"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
@@ -106,7 +106,7 @@ type Env struct {
 	// These two are for tests, and may be nil. ReplicaConfig changes the settings of a replica before it starts. Applied is called when
 	// the machine of a group has applied its commands up to an index.
 	ReplicaConfig func(*config.Config)
-	Applied       func(group, index uint64, m engine.Machine)
+	Applied       func(group, index uint64, m logapi.Machine)
 
 	KeptLogBytes int64 // see fsm.Env
 }
@@ -148,7 +148,7 @@ func NewRegistry(env Env) *Registry {
 }
 
 // Open opens the log of a group, as replicate.Node.Open describes.
-func (r *Registry) Open(ctx context.Context, groupID uint64, m engine.Machine) (*Log, error) {
+func (r *Registry) Open(ctx context.Context, groupID uint64, m logapi.Machine) (*Log, error) {
 	if err := cmp.Or(r.env.Disk.Failure(), ctx.Err()); err != nil {
 		return nil, err
 	}
@@ -266,7 +266,7 @@ func (r *Registry) Leader(groupID uint64) uint64 {
 }
 
 // Needs returns what the queues ask of their groups, as far as the metadata group is applied here.
-func (r *Registry) Needs() []engine.Need {
+func (r *Registry) Needs() []logapi.Need {
 	if first := r.Hosted(1); first != nil {
 		return first.replica.Needs()
 	}

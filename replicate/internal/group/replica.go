@@ -150,7 +150,7 @@ func (r *Registry) RemoveData(groupID, replica uint64) error {
 func (l *Log) dropReplica() error {
 	r := l.replica
 	if l.Sharer() == nil {
-		return errors.New("it is stored on other nodes, and its machine is no engine.Sharer")
+		return errors.New("it is stored on other nodes, and its machine is no logapi.Sharer")
 	}
 	r.Lock()
 	defer r.Unlock()

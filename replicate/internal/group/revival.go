@@ -2,7 +2,7 @@ package group
 
 import (
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 )
 
@@ -35,7 +35,7 @@ func (l *Log) followRevival() {
 	l.mu.Unlock()
 	l.fail(sent, bourse.ErrUnknownOutcome)
 	l.fail(unsent, bourse.ErrNoQuorum)
-	if m, ok := l.replica.Machine().(engine.Revivable); ok && begun && !l.replica.DetachedLocked() {
+	if m, ok := l.replica.Machine().(logapi.Revivable); ok && begun && !l.replica.DetachedLocked() {
 		m.Superseded()
 	}
 }

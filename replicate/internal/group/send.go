@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 )
 
@@ -98,7 +98,7 @@ func (l *Log) sendBatch(b *batch, now time.Time) bool {
 }
 
 // Applied implements fsm.Observer.
-func (l *Log) Applied(epoch, seq uint64, entries []engine.Entry) {
+func (l *Log) Applied(epoch, seq uint64, entries []logapi.Entry) {
 	if l.groupID != 1 && l.env.Cluster.Placed() {
 		l.server.KeepAnswers(epoch, seq, entries)
 	}
@@ -125,7 +125,7 @@ func (l *Log) Applied(epoch, seq uint64, entries []engine.Entry) {
 }
 
 // finish gives a proposal the answer to its command.
-func finish(p engine.Proposal, cmd []byte, a engine.Answer) {
+func finish(p logapi.Proposal, cmd []byte, a logapi.Answer) {
 	if a.Code != 0 {
 		if r, ok := p.(interface{ Refused(cmd []byte) }); ok {
 			r.Refused(cmd)
@@ -134,7 +134,7 @@ func finish(p engine.Proposal, cmd []byte, a engine.Answer) {
 	p.Done(a, nil)
 }
 
-// ShowsRefused is explained at engine.Proposal.
+// ShowsRefused is explained at logapi.Proposal.
 func (*Log) ShowsRefused() {}
 
 // finishFirstLocked removes the first batch in flight, which has been applied. It reports whether another batch is due.
@@ -206,7 +206,7 @@ func (l *Log) fail(bs []*batch, why error) {
 	for _, b := range bs {
 		b.awaitBodies()
 		for _, p := range b.proposals {
-			p.Done(engine.Answer{}, err)
+			p.Done(logapi.Answer{}, err)
 		}
 	}
 }

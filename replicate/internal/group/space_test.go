@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 	"github.com/boursemq/bourse/replicate/internal/timing"
@@ -28,7 +28,7 @@ func (p sizedProposal) Patience() context.Context { return p.ctx }
 
 func (sizedProposal) Durable() bool { return true }
 
-func (sizedProposal) Done(engine.Answer, error) {}
+func (sizedProposal) Done(logapi.Answer, error) {}
 
 // Between two reports all nodes together must stay within the headroom of a majority.
 func TestEachNodeProposesItsShare(t *testing.T) {

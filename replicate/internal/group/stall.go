@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/diskspace"
 )
 
@@ -88,11 +88,11 @@ func (l *Log) oldestLocked() *batch {
 // replacement again.
 type answered struct{}
 
-// AppendTo implements engine.Proposal. The command is in the batch already.
+// AppendTo implements logapi.Proposal. The command is in the batch already.
 func (answered) AppendTo(dst []byte) []byte { return dst }
 
-// Durable implements engine.Proposal. No caller waits for the command any more.
+// Durable implements logapi.Proposal. No caller waits for the command any more.
 func (answered) Durable() bool { return false }
 
-// Done implements engine.Proposal.
-func (answered) Done(engine.Answer, error) {}
+// Done implements logapi.Proposal.
+func (answered) Done(logapi.Answer, error) {}

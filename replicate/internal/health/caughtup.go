@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/diskhealth"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/group"
 )
 
@@ -168,7 +168,7 @@ func (c *catchUpCheck) measure(logs []Group) {
 
 // unopened counts the groups that the metadata group has, and that have no log here.
 func (h *Monitor) unopened(first Group) (missing int) {
-	metadata, ok := first.Machine().(engine.Catalogue)
+	metadata, ok := first.Machine().(logapi.Catalogue)
 	if !ok {
 		return 0
 	}

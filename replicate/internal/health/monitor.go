@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/jobhealth"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/replicate/internal/peers"
@@ -59,7 +59,7 @@ type Env struct {
 	Transfer func() peers.TransferReport // likewise; may be nil
 	Changes  func() map[uint64]string    // see peers.ProgressReport.Changes
 
-	// Elections is engine.Report.Elections.
+	// Elections is logapi.Report.Elections.
 	Elections func() uint64
 
 	// SharesJobProblems reports whether all members know peers.ProgressReport.Jobs.
@@ -79,7 +79,7 @@ type Identity interface {
 // Group is a Raft group of which the node has a replica. group.Log implements it, and describes the methods.
 type Group interface {
 	ID() uint64
-	Machine() engine.Machine
+	Machine() logapi.Machine
 	Proxied() bool
 	StoredRange() (before, last uint64)
 	AppliedIndex() uint64

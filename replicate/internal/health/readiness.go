@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/diskhealth"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/placement"
 	"github.com/boursemq/bourse/replicate/internal/problems"
@@ -15,9 +16,9 @@ import (
 )
 
 // Report returns the state of the cluster as this node sees it. It does not wait for the network.
-func (h *Monitor) Report() engine.Report {
+func (h *Monitor) Report() logapi.Report {
 	c := h.Census(time.Now())
-	r := engine.Report{Problems: h.env.Problems.WithReported(c.self), NotReady: c.whyNotReady(), NotSafeToStop: c.whyNotSafe()}
+	r := logapi.Report{Problems: h.env.Problems.WithReported(c.self), NotReady: c.whyNotReady(), NotSafeToStop: c.whyNotSafe()}
 	if h.env.Cluster.Seeker() != nil {
 		// The probe is public, so only the problem has the addresses.
 		r.NotReady = fmt.Sprintf("node %s is in no cluster yet", c.names.Of(c.self))
@@ -115,7 +116,7 @@ func (c census) whyNotSafe() string {
 }
 
 // reportLayout adds the layout to a report that has its members.
-func (h *Monitor) reportLayout(r *engine.Report, c census) {
+func (h *Monitor) reportLayout(r *logapi.Report, c census) {
 	table, l := h.env.Cluster.Table(), h.env.Cluster.Layout()
 	if !h.env.Cluster.Placed() {
 		return

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/placement"
 )
@@ -179,7 +179,7 @@ type Change struct {
 
 // After returns the layout after a change, or nil if other changes came first. It refuses a move that was planned before the moves were
 // paused, or before a queue asked for the replica that it removes. needs returns what the queues ask for at this place in the log.
-func (l *Layout) After(c Change, needs func() []engine.Need) *Layout {
+func (l *Layout) After(c Change, needs func() []logapi.Need) *Layout {
 	next, changed := &Layout{Groups: slices.Clone(l.All()), Paused: l != nil && l.Paused}, c.Paused != nil
 	if changed {
 		next.Paused = *c.Paused
@@ -205,7 +205,7 @@ func (l *Layout) After(c Change, needs func() []engine.Need) *Layout {
 }
 
 // removesNeededReplica reports whether the group's move would leave it with fewer replicas than one of its queues asks for.
-func (g *Group) removesNeededReplica(needs func() []engine.Need) bool {
+func (g *Group) removesNeededReplica(needs func() []logapi.Need) bool {
 	return g.Move.Reason == placement.Reduce &&
-		slices.ContainsFunc(needs(), func(n engine.Need) bool { return n.Group == g.ID && n.Replicas >= len(g.Slots) })
+		slices.ContainsFunc(needs(), func(n logapi.Need) bool { return n.Group == g.ID && n.Replicas >= len(g.Slots) })
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/placement"
 )
@@ -21,7 +21,7 @@ type world struct {
 	*testing.T
 	table  *membership.Table
 	layout *Layout
-	needs  []engine.Need
+	needs  []logapi.Need
 	down   map[uint64]bool
 	actual membership.Group
 }
@@ -33,7 +33,7 @@ func newWorld(t *testing.T, nodes uint64) *world {
 	for node := range nodes {
 		names[node+1] = membership.NameOf(node + 1)
 	}
-	w := &world{T: t, table: membership.First(1, names, names, 3), needs: []engine.Need{{Group: group}}, down: map[uint64]bool{}}
+	w := &world{T: t, table: membership.First(1, names, names, 3), needs: []logapi.Need{{Group: group}}, down: map[uint64]bool{}}
 	// so that the first group has no more than the default
 	w.table.Replicas = 3
 	w.table.Voters = 1
@@ -60,7 +60,7 @@ func (w *world) next() Change {
 }
 
 func (w *world) apply(c Change) bool {
-	next := w.layout.After(c, func() []engine.Need { return w.needs })
+	next := w.layout.After(c, func() []logapi.Need { return w.needs })
 	if next != nil {
 		w.layout = next
 	}
@@ -176,7 +176,7 @@ func TestTheParkingQueueSurvivesWhatTheVotersDo(t *testing.T) {
 
 func TestAnEmptyGroupWithoutMajorityHoldsNoNode(t *testing.T) {
 	w := newWorld(t, 3)
-	w.needs = append(w.needs, engine.Need{Group: 3, Queues: 1, Replicas: 1})
+	w.needs = append(w.needs, logapi.Need{Group: 3, Queues: 1, Replicas: 1})
 	w.plan()
 	lost := w.layout.Group(3).Slots[0].Node
 	w.down[lost] = true

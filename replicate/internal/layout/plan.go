@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/placement"
 )
@@ -14,7 +14,7 @@ type ClusterState struct {
 	Now    time.Time
 	Table  *membership.Table
 	Nodes  []placement.Node // all members
-	Needs  []engine.Need    // the first is that of the parking queue
+	Needs  []logapi.Need    // the first is that of the parking queue
 	Sizes  map[uint64]Size  // by group
 	Policy placement.Policy
 }
@@ -153,7 +153,7 @@ func (g *Group) withoutLost(s ClusterState) (Group, bool) {
 
 // Holds returns for each member the number of groups that it stores. A group that has neither queues nor a majority does not count, so an
 // operator gives up a lost node by deleting the queues that depend on it.
-func (l *Layout) Holds(t *membership.Table, needs []engine.Need, up func(node uint64) bool) map[uint64]int {
+func (l *Layout) Holds(t *membership.Table, needs []logapi.Need, up func(node uint64) bool) map[uint64]int {
 	holds := map[uint64]int{}
 	for i, need := range needs {
 		if g := l.Group(need.Group); g != nil && (i == 0 || need.Queues > 0 || g.HasMajority(t, up)) {

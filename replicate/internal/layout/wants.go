@@ -1,7 +1,7 @@
 package layout
 
 import (
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/placement"
 )
@@ -9,13 +9,13 @@ import (
 // Wanted is a group together with what its queues ask of it.
 type Wanted struct {
 	*Group
-	Need     engine.Need
+	Need     logapi.Need
 	Replicas int  // the number of slots that Next aims at
 	Used     bool // it has queues, or is the group of the parking queue
 }
 
 // Wants returns the groups that have slots. The first of the needs is that of the parking queue.
-func (l *Layout) Wants(t *membership.Table, needs []engine.Need) (all []Wanted) {
+func (l *Layout) Wants(t *membership.Table, needs []logapi.Need) (all []Wanted) {
 	s := ClusterState{Table: t, Needs: needs}
 	for _, m := range t.Members {
 		s.Nodes = append(s.Nodes, placement.Node{ID: m.Node, Leaving: m.Leaving})

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/fencing"
@@ -168,7 +168,7 @@ func (c *Coordinator) reconcile(ctx context.Context, seen membership.Statuses) (
 	groups := []uint64{}
 	if table.Replicas != 0 {
 		c.env.Planner.Plan(ctx, table, seen, c.timeouts)
-	} else if metadata, ok := first.Machine().(engine.Catalogue); ok {
+	} else if metadata, ok := first.Machine().(logapi.Catalogue); ok {
 		groups = metadata.Shards()
 	}
 	left := c.alignGroups(ctx, table, groups, seen, true)

@@ -3,7 +3,7 @@ package members
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
@@ -28,9 +28,9 @@ func (c *Coordinator) describeHolds(table *membership.Table, node uint64, seen m
 }
 
 // queues returns the machine of the metadata group, or a stand-in that knows no queue.
-func (c *Coordinator) queues() engine.QueueLister {
+func (c *Coordinator) queues() logapi.QueueLister {
 	if first := c.env.Groups.Hosted(1); first != nil {
-		if lister, ok := first.Machine().(engine.QueueLister); ok {
+		if lister, ok := first.Machine().(logapi.QueueLister); ok {
 			return lister
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // knowsNewcomers reports whether all members keep membership.Member.Newcomer. It also asks the metadata group, with which the caller has
@@ -16,6 +17,6 @@ func (t *Tables) knowsNewcomers() bool {
 	if first == nil {
 		return false
 	}
-	metadata, ok := first.Machine().(engine.Featured)
+	metadata, ok := first.Machine().(logapi.Featured)
 	return ok && slices.Contains(metadata.Features(), engine.FeatureNamedNodes)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
@@ -97,5 +98,5 @@ func (c *Coordinator) checkEnoughStay(table *membership.Table, leaves uint64) er
 	}
 	return fmt.Errorf("%w: without node %s only %d nodes would be left, and a queue asks for %d replicas. Add a node first, or lower "+
 		"Queue.Replicas of %s", bourse.ErrUnsafeChange, c.env.Cluster.Name(leaves), staying, asked,
-		engine.ListQueues(c.queues().QueuesAbove(staying)))
+		logapi.ListQueues(c.queues().QueuesAbove(staying)))
 }

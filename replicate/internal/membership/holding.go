@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // Holding says what a member of a placed cluster stores, for messages.
@@ -21,7 +22,7 @@ func (t *Table) holdsText(m Member, seen Statuses) string {
 	}
 	text := fmt.Sprintf("%d of its replicas have yet to %s other nodes", s.Holds, moved)
 	if len(s.Holding.Queues) > 0 {
-		text += ", with " + engine.ListQueues(s.Holding.Queues)
+		text += ", with " + logapi.ListQueues(s.Holding.Queues)
 	}
 	if s.Holding.MovesPaused {
 		text += ". Moves are paused: resume them"
@@ -30,7 +31,7 @@ func (t *Table) holdsText(m Member, seen Statuses) string {
 	switch names := t.Names(seen); {
 	case len(s.Holding.Stopped) > 0:
 		text += fmt.Sprintf(". Too few replicas are up for %s: start the nodes that are down (%s). If those are lost, revive or delete "+
-			"the queues", engine.ListQueues(s.Holding.Stopped), names.List(down))
+			"the queues", logapi.ListQueues(s.Holding.Stopped), names.List(down))
 	case s.Up && len(down) > 0:
 		text += ". They may have to wait for the nodes that are down: " + names.List(down)
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftio"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/offline/export"
 	"github.com/boursemq/bourse/internal/wire"
@@ -27,7 +27,7 @@ func ExportReplica(ctx context.Context, to io.Writer, store *raftlog.Store, id r
 	if _, err := metadata.WriteTo(&state); err != nil {
 		return err
 	}
-	declared, err := machine.ReadMachine(wire.NewReader(state.Bytes()), func(engine.Ref) {})
+	declared, err := machine.ReadMachine(wire.NewReader(state.Bytes()), func(logapi.Ref) {})
 	if err != nil {
 		return err
 	}

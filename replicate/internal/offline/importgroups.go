@@ -16,8 +16,8 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/offline/split"
 	"github.com/boursemq/bourse/replicate/internal/bodystore"
@@ -44,7 +44,7 @@ const firstPack = 2
 // importedGroup is a Raft group that is being written.
 type importedGroup struct {
 	machine.Piece
-	refs   []engine.Ref // in the source, ascending
+	refs   []logapi.Ref // in the source, ascending
 	copied int          // how many of them are in packs or in open
 	starts []int        // the position in refs at which each pack begins
 	open   bodystore.Packer
@@ -53,7 +53,7 @@ type importedGroup struct {
 
 // moved translates a Ref in the source to the Ref in the new log. In a pack an offset only identifies a command, so the commands are simply
 // numbered.
-func (g *importedGroup) moved(ref engine.Ref) engine.Ref {
+func (g *importedGroup) moved(ref logapi.Ref) logapi.Ref {
 	i, _ := slices.BinarySearch(g.refs, ref)
 	after, _ := slices.BinarySearch(g.starts, i+1)
 	return raftentry.RefAt(uint64(firstPack+after-1), uint32(i-g.starts[after-1]))
@@ -111,7 +111,7 @@ func (im *importer) needRoom(bytes int64) error {
 func (im *importer) copyBodies(from *split.Source, store *raftlog.Store, groups []*importedGroup) (err error) {
 	left := slices.DeleteFunc(slices.Clone(groups), func(g *importedGroup) bool { return len(g.refs) == 0 })
 	var cmd []byte
-	for read := engine.Ref(0); len(left) > 0; {
+	for read := logapi.Ref(0); len(left) > 0; {
 		g := slices.MinFunc(left, func(a, b *importedGroup) int { return cmp.Compare(a.refs[a.copied], b.refs[b.copied]) })
 		if ref := g.refs[g.copied]; ref != read {
 			cmd, err = from.Read(ref, cmd[:0])

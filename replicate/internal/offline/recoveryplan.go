@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/offline/export"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
@@ -33,7 +33,7 @@ type survivingGroup struct {
 }
 
 // read appends the command at ref to dst, from any copy in which it is intact.
-func (g *survivingGroup) read(ref engine.Ref, dst []byte) ([]byte, error) {
+func (g *survivingGroup) read(ref logapi.Ref, dst []byte) ([]byte, error) {
 	out, err := g.replica.Bodies().Read(ref, dst)
 	index, _ := raftentry.SplitRef(ref)
 	for _, c := range g.fallbacks {
@@ -334,6 +334,6 @@ func (g *survivingGroup) dropCorrupt(ctx context.Context) (corrupt map[string]in
 			err = nil
 		}
 		return err
-	}, func(queue string, _ *machine.Item) { corrupt[queue]++ }, func(engine.Ref) {})
+	}, func(queue string, _ *machine.Item) { corrupt[queue]++ }, func(logapi.Ref) {})
 	return corrupt, failed
 }

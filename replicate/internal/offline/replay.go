@@ -14,7 +14,7 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/replicate/internal/bodystore"
@@ -42,14 +42,14 @@ type groupCopy struct {
 	membersIndex uint64            // of the last change of the members
 }
 
-// replayed is a engine.Machine that only keeps its state.
+// replayed is a logapi.Machine that only keeps its state.
 type replayed struct {
 	m   *machine.Machine
 	out []machine.Effect
 }
 
-// Apply implements engine.Machine.
-func (r *replayed) Apply(bodies engine.Bodies, entries []engine.Entry) {
+// Apply implements logapi.Machine.
+func (r *replayed) Apply(bodies logapi.Bodies, entries []logapi.Entry) {
 	for i := range entries {
 		e := &entries[i]
 		var res machine.Applied
@@ -66,19 +66,19 @@ func (r *replayed) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	}
 }
 
-// Restore implements engine.Machine.
-func (r *replayed) Restore(bodies engine.Bodies, from io.Reader) error {
+// Restore implements logapi.Machine.
+func (r *replayed) Restore(bodies logapi.Bodies, from io.Reader) error {
 	input, err := wire.ReaderOf(from)
 	if err == nil {
-		r.m, err = machine.ReadMachine(input, func(ref engine.Ref) { bodies.Keep(ref, 1) })
+		r.m, err = machine.ReadMachine(input, func(ref logapi.Ref) { bodies.Keep(ref, 1) })
 	}
 	return err
 }
 
-// Lead implements engine.Machine.
+// Lead implements logapi.Machine.
 func (*replayed) Lead(bool) {}
 
-// Snapshot implements engine.Machine.
+// Snapshot implements logapi.Machine.
 func (r *replayed) Snapshot() (io.WriterTo, error) { return r.m.View(), nil }
 
 // replay returns the copy of a group as far as it is intact, or nil if nothing is. Corruption is recorded in d, and is not an error. first

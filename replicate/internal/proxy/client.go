@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/replicate/internal/randid"
 	"github.com/boursemq/bourse/replicate/internal/transport"
@@ -43,7 +43,7 @@ type ClientLog interface {
 	Poke()
 
 	// Sharer returns the machine of the log.
-	Sharer() engine.Sharer
+	Sharer() logapi.Sharer
 
 	// StreamPosition returns the number of the log's stream, and the last of its batches that has an outcome.
 	StreamPosition() (stream, answered uint64)

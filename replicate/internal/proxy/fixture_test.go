@@ -12,7 +12,7 @@ import (
 
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
@@ -168,7 +168,7 @@ type fakeClientLog struct {
 }
 
 func (l *fakeClientLog) Poke()                         {}
-func (l *fakeClientLog) Sharer() engine.Sharer         { return proxyMachine{journal: &l.journal} }
+func (l *fakeClientLog) Sharer() logapi.Sharer         { return proxyMachine{journal: &l.journal} }
 func (l *fakeClientLog) Done() <-chan struct{}         { return l.done }
 func (l *fakeClientLog) CatchUp(context.Context) error { return nil }
 
@@ -210,7 +210,7 @@ func (l *fakeClientLog) EndTerm() {
 
 // proxyMachine is the machine of the proxy.
 type proxyMachine struct {
-	engine.Sharer
+	logapi.Sharer
 	journal *journal
 }
 
@@ -248,7 +248,7 @@ func newFakeHost(t *testing.T, node uint64) *fakeHost {
 	return h
 }
 
-func (h *fakeHost) Applied(stream, seq uint64, entries []engine.Entry) {
+func (h *fakeHost) Applied(stream, seq uint64, entries []logapi.Entry) {
 	h.server.KeepAnswers(stream, seq, entries)
 }
 
@@ -256,7 +256,7 @@ func (h *fakeHost) Began(stream uint64)               { h.server.StreamBegan(str
 func (h *fakeHost) Gap(stream uint64, attempt uint32) { h.server.NoteGap(stream, attempt) }
 func (h *fakeHost) LedBy() (leader, term uint64)      { return 3, testTerm }
 func (h *fakeHost) Proxied() bool                     { return false }
-func (h *fakeHost) Sharer() engine.Sharer             { return hostMachine{host: h} }
+func (h *fakeHost) Sharer() logapi.Sharer             { return hostMachine{host: h} }
 func (h *fakeHost) CatchUp(context.Context) error     { return nil }
 func (h *fakeHost) ProposeForProxy(entry []byte) {
 	h.add("proposes %d", raftentry.ParseHeader(entry).Seq)
@@ -264,11 +264,11 @@ func (h *fakeHost) ProposeForProxy(entry []byte) {
 
 // hostMachine is the machine of a host. It answers the query "block" only when that is cancelled.
 type hostMachine struct {
-	engine.Sharer
+	logapi.Sharer
 	host *fakeHost
 }
 
-func (m hostMachine) Feed(uint32, func()) engine.Feed { return hostFeed{host: m.host} }
+func (m hostMachine) Feed(uint32, func()) logapi.Feed { return hostFeed{host: m.host} }
 
 func (m hostMachine) Answer(ctx context.Context, query []byte) ([]byte, error) {
 	if string(query) == "block" {

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/direct"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -19,7 +19,7 @@ type localOwner struct {
 	streams map[uint64]*receivedStream
 }
 
-// receivedStream is what an owner knows of one sender. It is the engine.Proposal for the command that is being applied.
+// receivedStream is what an owner knows of one sender. It is the logapi.Proposal for the command that is being applied.
 type receivedStream struct {
 	cmd     []byte
 	applied uint64
@@ -32,14 +32,14 @@ type receivedStream struct {
 
 type numberedAnswer struct {
 	sequence uint64
-	engine.Answer
+	logapi.Answer
 }
 
 func (s *receivedStream) AppendTo(dst []byte) []byte { return append(dst, s.cmd...) }
 
 func (s *receivedStream) Durable() bool { return false }
 
-func (s *receivedStream) Done(a engine.Answer, _ error) {
+func (s *receivedStream) Done(a logapi.Answer, _ error) {
 	s.applied++
 	if a.Code != 0 || len(a.Data) > 0 {
 		a.Data = slices.Clone(a.Data)

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/direct"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/replicate/internal/randid"
@@ -50,7 +50,7 @@ type localSender struct {
 // gap is confirmed messages that were dropped, and the queues that must end for that.
 type gap struct {
 	queues  []model.QueueID
-	waiting []engine.Proposal
+	waiting []logapi.Proposal
 }
 
 // confirmedProposal and parkingProposal are the optional methods that direct.Link describes.
@@ -71,8 +71,8 @@ func (p *Pool) Open(node, number uint64, owner direct.Owner) direct.Log {
 	return s
 }
 
-// Propose implements engine.Log.
-func (s *localSender) Propose(p engine.Proposal) error {
+// Propose implements logapi.Log.
+func (s *localSender) Propose(p logapi.Proposal) error {
 	c, ok := p.(confirmedProposal)
 	confirmed := ok && c.Confirmed()
 	s.mu.Lock()
@@ -94,7 +94,7 @@ func (s *localSender) Propose(p engine.Proposal) error {
 
 // awaitRoomLocked waits until p is within the budget, and releases the lock meanwhile. A confirmed message waits only for an owner that
 // makes progress. The broker's own commands never wait, since their callers serve other queues too, and check Stalled.
-func (s *localSender) awaitRoomLocked(p engine.Proposal, confirmed bool) error {
+func (s *localSender) awaitRoomLocked(p logapi.Proposal, confirmed bool) error {
 	publish, isPublish := p.(parkingProposal)
 	for {
 		patience := context.Background()
@@ -159,7 +159,7 @@ func (s *localSender) announceLocked() {
 	}
 }
 
-func (s *localSender) encodeLocked(p engine.Proposal) []byte {
+func (s *localSender) encodeLocked(p logapi.Proposal) []byte {
 	cmd := p.AppendTo(s.scratch)
 	if cap(cmd) > maxSpareBytes {
 		return cmd
@@ -181,7 +181,7 @@ func (s *localSender) holdLocked(h heldCommand) {
 	}
 }
 
-func park(p engine.Proposal) {
+func park(p logapi.Proposal) {
 	if publish, ok := p.(parkingProposal); ok {
 		publish.Park()
 	}
@@ -208,7 +208,7 @@ func (s *localSender) applied(c *clientConn, in *wire.Reader) error {
 	full := in.Bool()
 	var answers []numberedAnswer
 	for in.Err() == nil && in.Len() > 0 {
-		answers = append(answers, numberedAnswer{in.Uvarint(), engine.Answer{Code: in.Uvarint(), Data: in.Bytes()}})
+		answers = append(answers, numberedAnswer{in.Uvarint(), logapi.Answer{Code: in.Uvarint(), Data: in.Bytes()}})
 	}
 	if in.Err() != nil {
 		return in.Err()
@@ -264,12 +264,12 @@ func (s *localSender) sweepLocked() (gone []heldCommand) {
 }
 
 // answeredProposal replaces a held proposal that has its answer. Only Done is still called.
-type answeredProposal struct{ engine.Proposal }
+type answeredProposal struct{ logapi.Proposal }
 
-func (answeredProposal) Done(engine.Answer, error) {}
+func (answeredProposal) Done(logapi.Answer, error) {}
 
 // answerLocked ends the queues that have refused a confirmed message. That takes a change of a queue while the message was on its way.
-func (s *localSender) answerLocked(h *heldCommand, a engine.Answer) {
+func (s *localSender) answerLocked(h *heldCommand, a logapi.Answer) {
 	h.answer = a
 	if !h.confirmed {
 		return
@@ -290,9 +290,9 @@ func (s *localSender) watch() {
 		for _, h := range removed {
 			switch {
 			case !ended:
-				h.proposal.Done(engine.Answer{}, s.errAbsent())
+				h.proposal.Done(logapi.Answer{}, s.errAbsent())
 			case h.confirmed && s.open.Err() != nil: // the broker can no longer look for a successor of the queue
-				h.proposal.Done(engine.Answer{}, nil)
+				h.proposal.Done(logapi.Answer{}, nil)
 			default:
 				h.proposal.Done(s.owner.Gone(), nil)
 			}
@@ -393,7 +393,7 @@ func (s *localSender) endQueues() {
 			failure = s.errAbsent()
 		}
 		for _, p := range g.waiting {
-			p.Done(engine.Answer{}, failure)
+			p.Done(logapi.Answer{}, failure)
 		}
 	}
 }
@@ -429,14 +429,14 @@ func (s *localSender) Flush() {
 	s.running.Wait()
 }
 
-// Close implements engine.Log.
+// Close implements logapi.Log.
 func (s *localSender) Close() error {
 	s.Flush()
 	s.pool.senders.Delete(s.stream.id)
 	return nil
 }
 
-// Ask implements engine.Asker. Its error is ErrQueueGone if the owner's session ends.
+// Ask implements logapi.Asker. Its error is ErrQueueGone if the owner's session ends.
 func (s *localSender) Ask(ctx context.Context, query []byte) ([]byte, error) {
 	limited, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -444,7 +444,7 @@ func (s *localSender) Ask(ctx context.Context, query []byte) ([]byte, error) {
 	for {
 		if c := s.connIfUp(); c != nil {
 			answer, err := fixedHost{s.stream.number, c}.Ask(limited, query)
-			if !errors.Is(err, engine.ErrMoved) && limited.Err() == nil {
+			if !errors.Is(err, logapi.ErrMoved) && limited.Err() == nil {
 				return answer, err
 			}
 		}
@@ -461,16 +461,16 @@ func (s *localSender) Ask(ctx context.Context, query []byte) ([]byte, error) {
 	}
 }
 
-// Reachable implements engine.Asker.
+// Reachable implements logapi.Asker.
 func (s *localSender) Reachable() bool { return !s.Stalled() }
 
-// The owner has the only replica, and no consumer is anywhere else. So the remaining methods of engine.Asker have nothing to do.
+// The owner has the only replica, and no consumer is anywhere else. So the remaining methods of logapi.Asker have nothing to do.
 
-func (s *localSender) Host(context.Context) (engine.Host, error) { return s, nil }
-func (*localSender) Leader() engine.Host                         { return nil }
+func (s *localSender) Host(context.Context) (logapi.Host, error) { return s, nil }
+func (*localSender) Leader() logapi.Host                         { return nil }
 func (*localSender) CatchUp(context.Context) error               { return nil }
 func (*localSender) Behind() bool                                { return false }
 
-func (*localSender) Read(_ engine.Ref, _ int, dst []byte) ([]byte, error) {
+func (*localSender) Read(_ logapi.Ref, _ int, dst []byte) ([]byte, error) {
 	return dst, bourse.ErrLocked
 }

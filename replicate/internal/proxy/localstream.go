@@ -3,7 +3,7 @@ package proxy
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -19,10 +19,10 @@ const (
 // heldCommand is a command that its owner has not answered.
 type heldCommand struct {
 	cmd       []byte
-	proposal  engine.Proposal
+	proposal  logapi.Proposal
 	confirmed bool // its publisher does not wait for the answer
 	urgent    bool // somebody does, or needs its room in the broker's limit on publishes in flight
-	answer    engine.Answer
+	answer    logapi.Answer
 }
 
 func (h heldCommand) size() int64 { return int64(len(h.cmd)) + heldOverhead }

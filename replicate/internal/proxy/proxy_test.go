@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 	"github.com/boursemq/bourse/replicate/internal/transport"
@@ -78,7 +78,7 @@ func TestTheOwnReplicaTakesOverOnlyWhenItHasCaughtUp(t *testing.T) {
 		f.Equal("true false false", f.client.Deactivate(1, takeOver), f.client.Active(), f.client.TakeoverRequested())
 		f.Equal("machine hosts, replica takes over", f.log.take())
 		_, err := f.client.Ask(f.Context(), nil)
-		f.Is(err, engine.ErrMoved)
+		f.Is(err, logapi.ErrMoved)
 	})
 }
 

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Ask sends a query to the state machine of the host, as engine.Asker describes.
+// Ask sends a query to the state machine of the host, as logapi.Asker describes.
 func (c *Client) Ask(ctx context.Context, query []byte) ([]byte, error) {
 	return c.askHost(ctx, verbAsk, query)
 }
@@ -27,14 +27,14 @@ func (c *Client) ReadIndex(ctx context.Context) error {
 // quickRetries is how often a request goes to the next host at once.
 const quickRetries = 4
 
-// askHost sends a request to the current host, and repeats it with the next host until one answers. It returns engine.ErrMoved once the
+// askHost sends a request to the current host, and repeats it with the next host until one answers. It returns logapi.ErrMoved once the
 // node's own replica has taken over.
 func (c *Client) askHost(ctx context.Context, verb byte, query []byte) ([]byte, error) {
 	for refusals := 0; ; {
 		term := c.log.TermContext().Done() // taken before the session is read; see openSession
 		s := c.session.Load()
 		if !c.active.Load() {
-			return nil, engine.ErrMoved
+			return nil, logapi.ErrMoved
 		}
 		var again <-chan time.Time
 		if s != nil {
@@ -79,7 +79,7 @@ func (c *Client) stillActive() bool {
 func (c *Client) Reachable() bool { return c.session.Load() != nil || c.takeover.Load() }
 
 // Host returns the current host, once that has a majority.
-func (c *Client) Host(ctx context.Context) (engine.Host, error) {
+func (c *Client) Host(ctx context.Context) (logapi.Host, error) {
 	for {
 		if err := c.log.CatchUp(ctx); err != nil { // so that the host has a majority
 			return nil, err
@@ -88,13 +88,13 @@ func (c *Client) Host(ctx context.Context) (engine.Host, error) {
 			return fixedHost{c.groupID, s.conn}, nil
 		}
 		if !c.active.Load() {
-			return nil, engine.ErrMoved
+			return nil, logapi.ErrMoved
 		}
 	}
 }
 
-// HostAt returns a node as an engine.Host, or nil if this node exchanges no messages with it.
-func (c *Client) HostAt(node uint64) engine.Host {
+// HostAt returns a node as an logapi.Host, or nil if this node exchanges no messages with it.
+func (c *Client) HostAt(node uint64) logapi.Host {
 	if c.env.Peers.View(node).Serves() {
 		if conn := c.pool.connTo(node); conn != nil {
 			return fixedHost{c.groupID, conn}
@@ -103,7 +103,7 @@ func (c *Client) HostAt(node uint64) engine.Host {
 	return nil
 }
 
-// fixedHost is an engine.Host that stays with one node, even when the client changes to another host.
+// fixedHost is an logapi.Host that stays with one node, even when the client changes to another host.
 type fixedHost struct {
 	groupID uint64
 	conn    *clientConn
@@ -121,7 +121,7 @@ func (h fixedHost) CatchUp(ctx context.Context) error {
 func (h fixedHost) ask(ctx context.Context, verb byte, query []byte) ([]byte, error) {
 	answer, err := h.conn.ask(ctx, h.conn.ctx, verb, h.groupID, appendVarints(nil, 0), query)
 	if errors.Is(err, errHostGone) {
-		return nil, engine.ErrMoved
+		return nil, logapi.ErrMoved
 	} else if err != nil {
 		return nil, fmt.Errorf("replicate: ask Raft group %d: %w: %w", h.groupID, bourse.ErrNoQuorum, err)
 	}

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"sync"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/replicate/internal/fsm"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
@@ -37,7 +37,7 @@ type ServerLog interface {
 	Proxied() bool
 
 	// Sharer returns the machine of the log.
-	Sharer() engine.Sharer
+	Sharer() logapi.Sharer
 
 	// ProposeForProxy proposes the entry of another node. There is no result: that node sends again what it does not see applied.
 	ProposeForProxy(entry []byte)
@@ -75,7 +75,7 @@ type recentAnswers [raftentry.MaxInFlight]struct {
 }
 
 // KeepAnswers notes the answers to a batch of any stream, since any node may become a proxy and ask for them.
-func (s *Server) KeepAnswers(stream, seq uint64, entries []engine.Entry) {
+func (s *Server) KeepAnswers(stream, seq uint64, entries []logapi.Entry) {
 	recent := s.answers[stream]
 	if recent == nil {
 		recent = new(recentAnswers)

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/transport"
@@ -117,7 +117,7 @@ func (c *serverConn) answer(ctx context.Context, server *Server, m message, seen
 		defer server.replica.Unlock()
 		return server.replica.CommandsLocked()
 	}
-	err, answer := engine.ErrMoved, []byte(nil)
+	err, answer := logapi.ErrMoved, []byte(nil)
 	for server != nil && !server.log.Proxied() {
 		if applied() < seen {
 			if server.env.Stopper.SleepContext(ctx, server.env.Timing.RTT/5) == nil {
@@ -155,9 +155,9 @@ func (c *serverConn) sendAnswer(ctx context.Context, m message, commands uint64,
 // answerPinned answers a query that the node can still answer after its replica has moved away, which is one of a backup.
 func (c *serverConn) answerPinned(ctx context.Context, groupID uint64, query []byte) ([]byte, error) {
 	if client := c.env.Client(groupID); client != nil {
-		if keeper, ok := client.log.Sharer().(engine.PinKeeper); ok {
+		if keeper, ok := client.log.Sharer().(logapi.PinKeeper); ok {
 			return keeper.AnswerPinned(ctx, query)
 		}
 	}
-	return nil, engine.ErrMoved
+	return nil, logapi.ErrMoved
 }

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/transport"
@@ -26,7 +26,7 @@ type serverSession struct {
 	gap   atomic.Uint64 // see ClientLog.HeardHost
 
 	// owned by sendUpdate
-	feed     engine.Feed
+	feed     logapi.Feed
 	answered uint64    // the sequence of the last batch whose answers were sent
 	lastSent [3]uint64 // the leader, the term and the stream in the last update
 	removed  bool

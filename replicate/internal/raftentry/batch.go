@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // One Raft entry holds one batch:
@@ -108,7 +108,7 @@ func ParseHeader(b []byte) Header {
 
 // Commands appends the commands in payload to dst. payload is the Raft entry at index, and first is the Index of its
 // first command. The commands are slices of payload.
-func Commands(dst []engine.Entry, payload []byte, h Header, index, first uint64) []engine.Entry {
+func Commands(dst []logapi.Entry, payload []byte, h Header, index, first uint64) []logapi.Entry {
 	at := HeaderBytes
 	for i := range h.Commands {
 		n := -1
@@ -119,9 +119,9 @@ func Commands(dst []engine.Entry, payload []byte, h Header, index, first uint64)
 		if n < 0 || n > len(payload)-at {
 			panic(fmt.Sprintf("replicate: entry %d: command %d of %d runs past its end", index, i+1, h.Commands))
 		}
-		dst = append(dst, engine.Entry{
+		dst = append(dst, logapi.Entry{
 			Index: first + uint64(i),
-			Ref:   engine.Ref(index<<refBits | uint64(at)),
+			Ref:   logapi.Ref(index<<refBits | uint64(at)),
 			Cmd:   payload[at : at+n : at+n],
 		})
 		at += n
@@ -136,12 +136,12 @@ func Commands(dst []engine.Entry, payload []byte, h Header, index, first uint64)
 const StreamBit = 1 << 63
 
 // RefAt returns the Ref of the command at an offset in the Raft entry with an index.
-func RefAt(index uint64, offset uint32) engine.Ref {
-	return engine.Ref(index<<refBits | uint64(offset))
+func RefAt(index uint64, offset uint32) logapi.Ref {
+	return logapi.Ref(index<<refBits | uint64(offset))
 }
 
 // SplitRef undoes RefAt.
-func SplitRef(ref engine.Ref) (index uint64, offset uint32) {
+func SplitRef(ref logapi.Ref) (index uint64, offset uint32) {
 	return uint64(ref) >> refBits, uint32(ref) & (1<<refBits - 1)
 }
 

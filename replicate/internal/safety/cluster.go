@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
@@ -100,7 +101,7 @@ func queuesOf(groups []layout.Wanted) string {
 	return queuesLike(example, total)
 }
 
-func queuesLike(example engine.Need, total int) string {
+func queuesLike(example logapi.Need, total int) string {
 	if total <= 1 {
 		return fmt.Sprintf("the queue %+.40q", example.Queue)
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
@@ -25,7 +25,7 @@ type shortfall struct {
 }
 
 // Duty returns what a newcomer has yet to take over. replaceAfter is Config.ReplaceAfter.
-func (c Cluster) Duty(node uint64, needs []engine.Need, replaceAfter time.Duration) Duty {
+func (c Cluster) Duty(node uint64, needs []logapi.Need, replaceAfter time.Duration) Duty {
 	lack := c.shortfall(needs)
 	waits, absent := c.voteDuty(node)
 	if lack.incomplete > 0 {
@@ -72,7 +72,7 @@ func (c Cluster) voteDuty(node uint64) (waits string, absent []uint64) {
 	return "", nil
 }
 
-func (c Cluster) shortfall(needs []engine.Need) (lack shortfall) {
+func (c Cluster) shortfall(needs []logapi.Need) (lack shortfall) {
 	for _, g := range c.Layout.Wants(c.Table, needs) {
 		stopped := !g.HasMajority(c.Table, c.running)
 		// A group with one replica is not rebuilt, but it keeps a dead voter from being removed.

@@ -5,14 +5,14 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
 // UnderReplicated describes the queues that lack a replica, and that one more failure would stop. The key is the member whose replica they
 // lack, so that each node of a rolling restart makes a short problem of its own. It is 0 if no member has that replica any more.
-func (c Cluster) UnderReplicated(needs []engine.Need) map[uint64]string {
+func (c Cluster) UnderReplicated(needs []logapi.Need) map[uint64]string {
 	groups := map[uint64][]layout.Wanted{}
 	for _, g := range c.Layout.Wants(c.Table, needs) {
 		var missing []uint64
@@ -48,9 +48,9 @@ func (c Cluster) UnderReplicated(needs []engine.Need) map[uint64]string {
 }
 
 // TooFewNodes describes the queues that want more replicas than the cluster has nodes, or returns "". A node that is down counts.
-func (c Cluster) TooFewNodes(needs []engine.Need) string {
+func (c Cluster) TooFewNodes(needs []logapi.Need) string {
 	nodes := len(c.members(func(m membership.Member) bool { return !m.Leaving }))
-	var asks engine.Need
+	var asks logapi.Need
 	byDefault := false
 	for _, need := range needs[min(1, len(needs)):] { // the parking queue only follows the others
 		if need.Replicas > asks.Replicas {
@@ -71,7 +71,7 @@ func (c Cluster) TooFewNodes(needs []engine.Need) string {
 
 // TooFewGroups describes queues that could use more nodes if they did not share their Raft groups, or returns "". One spare node is no
 // such case: it replaces a node that fails.
-func (c Cluster) TooFewGroups(needs []engine.Need) string {
+func (c Cluster) TooFewGroups(needs []logapi.Need) string {
 	if c.Layout == nil {
 		return ""
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
@@ -19,7 +20,7 @@ import (
 // madeUp returns a cluster that wants so many voters. Each word of members is a member, numbered from 1. Its first letter is the role:
 // Voter, Spare, Promoting or Removing. Further letters say that it is down, catching up, a newcomer, has rejoined without its data, holds a
 // reservation, waits for one, or is being demoted (m). Each group has the digits of its nodes, and may have a move, as in "123 1>4".
-func madeUp(voters int, members string, groups ...string) (Cluster, []engine.Need) {
+func madeUp(voters int, members string, groups ...string) (Cluster, []logapi.Need) {
 	c := Cluster{Table: &membership.Table{Version: 100, Voters: voters}, Nodes: map[uint64]Node{}}
 	roles := map[byte]membership.Role{'V': membership.Voter, 'S': membership.Spare, 'P': membership.Promoting, 'R': membership.Removing}
 	for i, word := range strings.Fields(members) {
@@ -50,7 +51,7 @@ func madeUp(voters int, members string, groups ...string) (Cluster, []engine.Nee
 	}
 	c.Table.Replicas = 3
 	c.Layout = new(layout.Layout)
-	var needs []engine.Need
+	var needs []logapi.Need
 	slot := func(digit byte) layout.Slot { return layout.Slot{Node: uint64(digit - '0')} }
 	for i, text := range groups {
 		g := layout.Group{ID: uint64(i + 2)}
@@ -62,7 +63,7 @@ func madeUp(voters int, members string, groups ...string) (Cluster, []engine.Nee
 			g.Move = &layout.Move{From: slot(move[0]), To: slot(move[2])}
 		}
 		c.Layout.Groups = append(c.Layout.Groups, g)
-		need := engine.Need{Group: g.ID, Queues: 1, Queue: fmt.Sprint("q", i), Default: true}
+		need := logapi.Need{Group: g.ID, Queues: 1, Queue: fmt.Sprint("q", i), Default: true}
 		if len(nodes) == 1 || len(nodes) == 5 {
 			need.Default = false
 			need.Replicas = len(nodes)
@@ -154,7 +155,7 @@ func TestAWaitWithoutEndNamesTheRemedy(t *testing.T) {
 // An empty group would otherwise keep two replicas, and lose its majority with the next node.
 func TestAnEmptyGroupGetsItsReplicaBack(t *testing.T) {
 	c, needs := madeUp(3, "Vn V V", "123", "23")
-	needs[1] = engine.Need{Group: needs[1].Group}
+	needs[1] = logapi.Need{Group: needs[1].Group}
 	require.Contains(t, c.Duty(1, needs, time.Minute).Waits, "1 Raft group")
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
@@ -88,7 +89,7 @@ type Behaviour struct {
 // Hooks let a test watch a node. They run on the node's own goroutines, so they must not block. Each may be nil.
 type Hooks struct {
 	// Applied is called when the machine of a group has applied its commands up to an index, and before it applies the next.
-	Applied func(group, index uint64, m engine.Machine)
+	Applied func(group, index uint64, m logapi.Machine)
 	// Elected is called when the node learns which node leads a group in a term.
 	Elected func(group, term, leader uint64)
 	// Proposing is called before the node proposes a member table.

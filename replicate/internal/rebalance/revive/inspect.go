@@ -11,6 +11,7 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
@@ -53,9 +54,9 @@ func (r *Reviver) inspect(groupID uint64) (t testimony, _ error) {
 		t.OldStore = t.Replica != 0
 		return t, nil
 	}
-	machine, ok := l.Machine().(engine.Revivable)
+	machine, ok := l.Machine().(logapi.Revivable)
 	if !ok {
-		return t, errors.New("its machine is no engine.Revivable")
+		return t, errors.New("its machine is no logapi.Revivable")
 	}
 	if l.IsRestoring() {
 		return t, errors.New("it is still restoring a snapshot")

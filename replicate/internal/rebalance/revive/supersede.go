@@ -17,7 +17,7 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/group"
 	"github.com/boursemq/bourse/replicate/internal/layout"
@@ -82,7 +82,7 @@ const placeholderAddress = "revival:1"
 // the new one. That is added as a non-voting replica first, since every replica that has joined a group starts as one.
 func (r *Reviver) continueLog(l *group.Log, g *layout.Group, old raftio.NodeInfo, replica uint64) error {
 	store := r.env.Host.LogStore()
-	machine, ok := l.Machine().(engine.Revivable)
+	machine, ok := l.Machine().(logapi.Revivable)
 	if !ok || store == nil {
 		return errors.New("this replica cannot be revived") // the plan has checked that
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/enginetest"
 )
 
@@ -22,7 +22,7 @@ type Stream struct {
 	First   uint32 // its numbers are above this one
 }
 
-// Try is one attempt of a Stream to propose a number. It is a engine.Proposal, and notes how it has ended.
+// Try is one attempt of a Stream to propose a number. It is a logapi.Proposal, and notes how it has ended.
 type Try struct {
 	Of     *Stream
 	ID     uint64 // try in the upper half, number in the lower
@@ -39,16 +39,16 @@ func NewStream(tb testing.TB) *Stream {
 	return s
 }
 
-// AppendTo implements engine.Proposal.
+// AppendTo implements logapi.Proposal.
 func (t *Try) AppendTo(dst []byte) []byte {
 	return append(dst, enginetest.Command(t.ID, 100+int(t.Number%900)+t.Extra, t.Number%7 == 0)...)
 }
 
-// Durable implements engine.Proposal.
+// Durable implements logapi.Proposal.
 func (t *Try) Durable() bool { return true }
 
-// Done implements engine.Proposal.
-func (t *Try) Done(_ engine.Answer, err error) {
+// Done implements logapi.Proposal.
+func (t *Try) Done(_ logapi.Answer, err error) {
 	s := t.Of
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -63,7 +63,7 @@ func (t *Try) Done(_ engine.Answer, err error) {
 
 // Run proposes the next n numbers, at most window at once, calling at with each number's
 // count before. It returns when all have ended.
-func (s *Stream) Run(n, window int, leader func() engine.Log, at func(i int)) {
+func (s *Stream) Run(n, window int, leader func() logapi.Log, at func(i int)) {
 	s.tb.Helper()
 	next, proposed, n := s.First+1, 0, int(s.First)+n
 	deadline := time.Now().Add(Timeout)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 	"github.com/boursemq/bourse/replicate/internal/timing"
@@ -159,7 +160,7 @@ func TestBrokenLinksCostOnlyAPause(t *testing.T) {
 			passes(10 * time.Second)
 			for i, in := range l.all {
 				r := in.node.Report()
-				require.Equal(t, engine.Report{Elections: elections[i]}, engine.Report{
+				require.Equal(t, logapi.Report{Elections: elections[i]}, logapi.Report{
 					Elections: r.Elections, Problems: append([]engine.Problem(nil), r.Problems...), NotSafeToStop: r.NotSafeToStop,
 				})
 			}

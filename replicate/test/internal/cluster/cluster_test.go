@@ -20,6 +20,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/group"
@@ -267,7 +268,7 @@ func (c *cluster) ok(err error) {
 // await waits until each instance sees exactly these as members, all up and at rest, with so many voters in every Raft group.
 func (c *cluster) await(voters int, members ...*instance) {
 	c.tb.Helper()
-	var last engine.Report
+	var last logapi.Report
 	if !poll(func() bool {
 		return !slices.ContainsFunc(members, func(in *instance) bool {
 			last = in.node.Report()
@@ -359,7 +360,7 @@ func (c *cluster) logState() {
 }
 
 // accepting reports whether proposals are accepted at l.
-func accepting(l engine.Log) bool {
+func accepting(l logapi.Log) bool {
 	return l.(*group.Log).Refusal() == nil
 }
 

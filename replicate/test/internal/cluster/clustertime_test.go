@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
@@ -141,7 +141,7 @@ type tickAt model.Instant
 
 func (at tickAt) AppendTo(dst []byte) []byte { return machine.AppendTick(dst, model.Instant(at)) }
 func (tickAt) Durable() bool                 { return false }
-func (tickAt) Done(engine.Answer, error)     {}
+func (tickAt) Done(logapi.Answer, error)     {}
 
 // Goal: a node that starts does not take the time from a tick that has waited through an outage. Method: node 3 stays up, but applies
 // nothing for a while, so the new leader does not learn the time from it. Meanwhile node 2 gets such a tick.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/inspect"
@@ -42,7 +42,7 @@ type interceptedLog struct {
 
 var errDropped = errors.New("dropped by the test")
 
-func (n interceptedNode) Open(ctx context.Context, groupID uint64, m engine.Machine) (engine.Log, error) {
+func (n interceptedNode) Open(ctx context.Context, groupID uint64, m logapi.Machine) (logapi.Log, error) {
 	l, err := n.inspectedEngine.Open(ctx, groupID, m)
 	if err != nil {
 		return nil, err
@@ -52,13 +52,13 @@ func (n interceptedNode) Open(ctx context.Context, groupID uint64, m engine.Mach
 
 // encoded is a proposal whose command was looked at.
 type encoded struct {
-	engine.Proposal
+	logapi.Proposal
 	cmd []byte
 }
 
 func (p encoded) AppendTo(dst []byte) []byte { return append(dst, p.cmd...) }
 
-func (l interceptedLog) Propose(p engine.Proposal) error {
+func (l interceptedLog) Propose(p logapi.Proposal) error {
 	cmd := p.AppendTo(nil)
 	if drops := l.of.drops.Load(); drops != nil && (*drops)(l.node, cmd) {
 		return errDropped
@@ -72,7 +72,7 @@ func startMeddled(t *testing.T) (*interceptedCluster, *callers) {
 	c.ok(b.start())
 	t.Cleanup(func() { b.closeAll(t) })
 	for _, n := range b.nodes {
-		e := &inspectedEngine{member: n, machines: map[uint64]engine.Machine{}}
+		e := &inspectedEngine{member: n, machines: map[uint64]logapi.Machine{}}
 		broker, err := bourse.NewBroker(c.ctx, bourse.Options{Engine: interceptedNode{e, b}})
 		c.ok(err)
 		b.engines = append(b.engines, e)
@@ -108,7 +108,7 @@ func (b *interceptedCluster) forgets(c *callers, queue string) {
 	for i, e := range b.engines {
 		until(c, "the receipts are gone", func() bool {
 			s, _ := inspect.QueueStats(c, b.at(i), queue)
-			m, err := machine.DecodeMachine(e.snapshot(c.T, s.Shard), func(engine.Ref) {})
+			m, err := machine.DecodeMachine(e.snapshot(c.T, s.Shard), func(logapi.Ref) {})
 			return err == nil && s.Enqueued > 0 && len(m.Receipts(model.Receipt{}, 1)) == 0
 		})
 	}
@@ -193,7 +193,7 @@ func testParkingQueueHasALimit(t *testing.T) {
 	c.put(to(c.q), "a b c")
 	s := c.awaitStats(bourse.ParkingQueue, func(s bourse.QueueStats) bool { return s.Discarded == 1 })
 	for _, group := range []uint64{1, s.Shard} {
-		_, err := machine.DecodeMachine(b.engines[0].snapshot(t, group), func(engine.Ref) {})
+		_, err := machine.DecodeMachine(b.engines[0].snapshot(t, group), func(logapi.Ref) {})
 		c.ok(err)
 	}
 	r := c.restored(c.backup(c.next()))

@@ -15,6 +15,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
@@ -27,7 +28,7 @@ import (
 // awaitVoters waits until the instances are the only members, at rest, and the metadata group has so many voters.
 func (c *cluster) awaitVoters(voters int, all ...*instance) {
 	c.tb.Helper()
-	var last engine.Report
+	var last logapi.Report
 	if !poll(func() bool {
 		return !slices.ContainsFunc(all, func(in *instance) bool {
 			last = in.node.Report()

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/replicate"
 )
@@ -33,7 +33,7 @@ type lateReplay struct {
 	from  time.Time
 }
 
-func (n lateReplay) Open(ctx context.Context, group uint64, m engine.Machine) (engine.Log, error) {
+func (n lateReplay) Open(ctx context.Context, group uint64, m logapi.Machine) (logapi.Log, error) {
 	if group == n.group {
 		m = lateMachine{Machine: m, from: n.from}
 	}
@@ -41,11 +41,11 @@ func (n lateReplay) Open(ctx context.Context, group uint64, m engine.Machine) (e
 }
 
 type lateMachine struct {
-	engine.Machine
+	logapi.Machine
 	from time.Time
 }
 
-func (m lateMachine) Apply(bodies engine.Bodies, entries []engine.Entry) {
+func (m lateMachine) Apply(bodies logapi.Bodies, entries []logapi.Entry) {
 	if wait := time.Until(m.from); wait > 0 {
 		<-time.After(wait)
 	}
@@ -54,8 +54,8 @@ func (m lateMachine) Apply(bodies engine.Bodies, entries []engine.Entry) {
 
 func groupOfQueue(t *testing.T, n *replicate.Node, queue string) uint64 {
 	metadata := partsOf(n).groups.Find(1).Machine()
-	for _, group := range metadata.(engine.Catalogue).Shards() {
-		if slices.Contains(metadata.(engine.QueueLister).QueuesIn([]uint64{group}), queue) {
+	for _, group := range metadata.(logapi.Catalogue).Shards() {
+		if slices.Contains(metadata.(logapi.QueueLister).QueuesIn([]uint64{group}), queue) {
 			return group
 		}
 	}

@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/replicate/internal/group"
 )
 
 // lead makes node i lead the group; the logs are those of the nodes.
-func (c *cluster) lead(groupID uint64, i int, logs []engine.Log) bool {
+func (c *cluster) lead(groupID uint64, i int, logs []logapi.Log) bool {
 	var asked time.Time
 	return poll(func() bool {
 		if accepting(logs[i]) {
@@ -35,13 +35,13 @@ func (c *cluster) lead(groupID uint64, i int, logs []engine.Log) bool {
 type asEngine struct {
 	*cluster
 	mu   sync.Mutex
-	logs map[uint64][]engine.Log
+	logs map[uint64][]logapi.Log
 }
 
-func (e *asEngine) Placement() engine.Placement { return e.nodes[0].Placement() }
+func (e *asEngine) Placement() logapi.Placement { return e.nodes[0].Placement() }
 
-func (e *asEngine) Open(ctx context.Context, groupID uint64, m engine.Machine) (engine.Log, error) {
-	var logs []engine.Log
+func (e *asEngine) Open(ctx context.Context, groupID uint64, m logapi.Machine) (logapi.Log, error) {
+	var logs []logapi.Log
 	for i, n := range e.nodes {
 		use := m
 		if i > 0 {
@@ -75,8 +75,8 @@ func (e *asEngine) Close() error {
 
 // asLog is the leader's log; its Close closes the followers' behind it.
 type asLog struct {
-	engine.Log
-	followers []engine.Log
+	logapi.Log
+	followers []logapi.Log
 }
 
 func (l *asLog) Close() error {
@@ -112,7 +112,7 @@ func engineHarness(c *cluster) enginetest.Harness {
 	return enginetest.Harness{
 		Open: func() (bourse.Engine, error) {
 			clear(c.nodes)
-			e = &asEngine{cluster: c, logs: map[uint64][]engine.Log{}}
+			e = &asEngine{cluster: c, logs: map[uint64][]logapi.Log{}}
 			return e, c.start()
 		},
 		Snapshot: func(groupID uint64) error {
@@ -123,7 +123,7 @@ func engineHarness(c *cluster) enginetest.Harness {
 			}
 			return nil
 		},
-		Follower: func(groupID uint64) (engine.Log, error) { return log(groupID, 1), nil },
+		Follower: func(groupID uint64) (logapi.Log, error) { return log(groupID, 1), nil },
 		Held:     func(groupID uint64) int { return log(groupID, 0).Replica().Bodies().Len() },
 		LateLead: true,
 		Patience: hangTimeout,

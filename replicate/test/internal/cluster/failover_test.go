@@ -12,7 +12,7 @@ import (
 	"github.com/lni/dragonboat/v4/client"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/replicate/internal/group"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
@@ -24,7 +24,7 @@ import (
 // never, and one with an unknown outcome at most once.
 
 // openAll opens group 1 on the nodes that are up.
-func (c *cluster) openAll() (logs []engine.Log, ms []*enginetest.Machine) {
+func (c *cluster) openAll() (logs []logapi.Log, ms []*enginetest.Machine) {
 	c.tb.Helper()
 	for _, n := range c.nodes {
 		if n == nil {
@@ -42,7 +42,7 @@ func (c *cluster) openAll() (logs []engine.Log, ms []*enginetest.Machine) {
 }
 
 // leading returns the log that accepts proposals, or nil.
-func leading(logs []engine.Log) engine.Log {
+func leading(logs []logapi.Log) logapi.Log {
 	for _, l := range logs {
 		if accepting(l) {
 			return l
@@ -52,13 +52,13 @@ func leading(logs []engine.Log) engine.Log {
 }
 
 // awaitLeader returns the index of a log that has just accepted proposals.
-func awaitLeader(t *testing.T, logs []engine.Log) (i int) {
+func awaitLeader(t *testing.T, logs []logapi.Log) (i int) {
 	t.Helper()
 	until(t, "a leader", func() bool { i = indexOf(logs, leading(logs)); return i >= 0 })
 	return i
 }
 
-func indexOf(logs []engine.Log, l engine.Log) int {
+func indexOf(logs []logapi.Log, l logapi.Log) int {
 	for i, x := range logs {
 		if x == l {
 			return i
@@ -86,7 +86,7 @@ func TestLeaderClosedMidStream(t *testing.T) {
 			s := testkit.NewStream(t)
 			down := -1
 			closed := make(chan error, 1)
-			s.Run(n, 200, func() engine.Log { return leading(logs) }, func(i int) {
+			s.Run(n, 200, func() logapi.Log { return leading(logs) }, func(i int) {
 				if i != n/2 {
 					return
 				}
@@ -157,7 +157,7 @@ func testMajorityLost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	until(t, "a leader again", func() bool { return leading([]engine.Log{logs[left], l}) != nil })
+	until(t, "a leader again", func() bool { return leading([]logapi.Log{logs[left], l}) != nil })
 }
 
 // The leadership moves from node to node under load, and nobody is restarted.
@@ -170,7 +170,7 @@ func testLeaderMoves(t *testing.T) {
 	}
 	logs, ms := c.openAll()
 	s := testkit.NewStream(t)
-	s.Run(4000, 200, func() engine.Log { return leading(logs) }, func(i int) {
+	s.Run(4000, 200, func() logapi.Log { return leading(logs) }, func(i int) {
 		if l := leading(logs); i%300 == 299 && l != nil {
 			from := indexOf(logs, l)
 			_ = c.nodes[from].MoveLeader(1, c.cfgs[(from+1)%3].NodeID)
@@ -234,7 +234,7 @@ func testUnreliableProposals(t *testing.T) {
 	}
 	logs, ms := c.openAll()
 	s := testkit.NewStream(t)
-	s.Run(4000, 40, func() engine.Log { return leading(logs) }, func(i int) {
+	s.Run(4000, 40, func() logapi.Log { return leading(logs) }, func(i int) {
 		if l := leading(logs); i == 2000 && l != nil {
 			from := indexOf(logs, l)
 			_ = c.nodes[from].MoveLeader(1, c.cfgs[(from+1)%3].NodeID)

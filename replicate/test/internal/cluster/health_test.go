@@ -10,6 +10,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/group"
@@ -92,7 +93,7 @@ type heldOpens struct {
 	release chan struct{}
 }
 
-func (h *heldOpens) Open(ctx context.Context, groupID uint64, m engine.Machine) (engine.Log, error) {
+func (h *heldOpens) Open(ctx context.Context, groupID uint64, m logapi.Machine) (logapi.Log, error) {
 	if groupID == h.groupID {
 		<-h.release
 	}

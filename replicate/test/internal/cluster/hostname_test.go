@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
@@ -81,7 +81,7 @@ func usedNode(t *testing.T, pebble bool) replicate.Config {
 	l.ok(c.start())
 	log, err := c.nodes[0].Open(t.Context(), 1, enginetest.NewMachine())
 	l.ok(err)
-	publish(t, testkit.NewStream(t), 5, []engine.Log{log})
+	publish(t, testkit.NewStream(t), 5, []logapi.Log{log})
 	snapshotAll(t, &brokers{cluster: c})
 	c.closeNodes()
 	return c.cfgs[0]

@@ -7,15 +7,15 @@ import (
 
 	"github.com/lni/dragonboat/v4"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // publish streams n numbers through whoever leads and returns when all are confirmed.
-func publish(t *testing.T, s *testkit.Stream, n int, logs []engine.Log) {
+func publish(t *testing.T, s *testkit.Stream, n int, logs []logapi.Log) {
 	t.Helper()
-	s.Run(n, 200, func() engine.Log { return leading(logs) }, func(int) {})
+	s.Run(n, 200, func() logapi.Log { return leading(logs) }, func(int) {})
 }
 
 // Goal: a replica that missed so much that the log behind it is gone gets a snapshot from

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -31,7 +31,7 @@ func startDrafted(t *testing.T) (*drafted, *callers) {
 	t.Cleanup(func() { b.closeAll(t) })
 	b.plain = &mirror{m: machine.NewMachine(machine.RoleMetadata, topology.New(topology.Limits{}))}
 	for i, n := range b.nodes {
-		e := &inspectedEngine{member: n, machines: map[uint64]engine.Machine{}}
+		e := &inspectedEngine{member: n, machines: map[uint64]logapi.Machine{}}
 		var use bourse.Engine = interceptedNode{e, b.interceptedCluster}
 		if i == 0 {
 			use = mirroredMetadata{interceptedNode{e, b.interceptedCluster}, b.plain}
@@ -54,7 +54,7 @@ type mirroredMetadata struct {
 	to *mirror
 }
 
-func (e mirroredMetadata) Open(ctx context.Context, groupID uint64, m engine.Machine) (engine.Log, error) {
+func (e mirroredMetadata) Open(ctx context.Context, groupID uint64, m logapi.Machine) (logapi.Log, error) {
 	if groupID == 1 {
 		m = mirrored{m, e.to}
 	}
@@ -90,7 +90,7 @@ func (b *drafted) agree(c *callers) {
 	c.Helper()
 	for i, e := range b.engines {
 		b.metadata(c, i, func(reflect.Value) {})
-		m, err := machine.DecodeMachine(e.snapshot(c.T, 1), func(engine.Ref) {})
+		m, err := machine.DecodeMachine(e.snapshot(c.T, 1), func(logapi.Ref) {})
 		c.ok(err)
 		b.plain.mu.Lock()
 		want := b.plain.m.Topology

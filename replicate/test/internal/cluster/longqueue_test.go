@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/test/inspect"
 )
@@ -24,18 +24,18 @@ type mirror struct {
 }
 
 type mirrored struct {
-	engine.Machine
+	logapi.Machine
 	to *mirror
 }
 
-func (e *mirror) Open(ctx context.Context, groupID uint64, m engine.Machine) (engine.Log, error) {
+func (e *mirror) Open(ctx context.Context, groupID uint64, m logapi.Machine) (logapi.Log, error) {
 	if groupID == 3 {
 		m = mirrored{m, e}
 	}
 	return e.member.Open(ctx, groupID, m)
 }
 
-func (m mirrored) Apply(bodies engine.Bodies, entries []engine.Entry) {
+func (m mirrored) Apply(bodies logapi.Bodies, entries []logapi.Entry) {
 	m.Machine.Apply(bodies, entries)
 	m.to.mu.Lock()
 	defer m.to.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/replicate"
 )
@@ -24,10 +24,10 @@ type member = replicate.Node
 type inspectedEngine struct {
 	*member
 	mu       sync.Mutex
-	machines map[uint64]engine.Machine
+	machines map[uint64]logapi.Machine
 }
 
-func (e *inspectedEngine) Open(ctx context.Context, groupID uint64, m engine.Machine) (engine.Log, error) {
+func (e *inspectedEngine) Open(ctx context.Context, groupID uint64, m logapi.Machine) (logapi.Log, error) {
 	e.mu.Lock()
 	e.machines[groupID] = m
 	e.mu.Unlock()
@@ -67,7 +67,7 @@ func (f *inspectedCluster) open(ctx context.Context) {
 		if f.brokers[i] != nil {
 			continue
 		}
-		f.engines[i] = &inspectedEngine{member: n, machines: map[uint64]engine.Machine{}}
+		f.engines[i] = &inspectedEngine{member: n, machines: map[uint64]logapi.Machine{}}
 		wg.Go(func() { // ends when the broker is open
 			var err error
 			f.brokers[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: f.engines[i]})

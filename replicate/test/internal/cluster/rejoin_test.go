@@ -13,7 +13,7 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
@@ -42,7 +42,7 @@ func TestLateFounder(t *testing.T) { simulate(t, testLateFounder) }
 
 func testLateFounder(t *testing.T) {
 	c, l := newCluster(t), newCallers(t)
-	logs, ms := make([]engine.Log, 3), make([]*enginetest.Machine, 3)
+	logs, ms := make([]logapi.Log, 3), make([]*enginetest.Machine, 3)
 	open := func(i int) {
 		l.ok(c.startNode(i))
 		var err error

@@ -11,7 +11,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/client"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
@@ -20,7 +20,7 @@ import (
 // whoever leads and whatever is lost. Method: three nodes that all propose while the leader moves, is closed, or proposals go astray.
 
 // streamsOfAll has every node propose n numbers, each its own ones, and calls at with the count of the first.
-func streamsOfAll(c *cluster, logs []engine.Log, n int, at func(i int)) []*testkit.Stream {
+func streamsOfAll(c *cluster, logs []logapi.Log, n int, at func(i int)) []*testkit.Stream {
 	all := make([]*testkit.Stream, len(logs))
 	var running sync.WaitGroup
 	for i, l := range logs {
@@ -30,7 +30,7 @@ func streamsOfAll(c *cluster, logs []engine.Log, n int, at func(i int)) []*testk
 		if i == 0 {
 			disturb = at
 		}
-		running.Go(func() { all[i].Run(n, 100, func() engine.Log { return l }, disturb) })
+		running.Go(func() { all[i].Run(n, 100, func() logapi.Log { return l }, disturb) })
 	}
 	running.Wait()
 	return all
@@ -68,7 +68,7 @@ func checkAll(t *testing.T, streams []*testkit.Stream, ms ...*enginetest.Machine
 	}
 }
 
-func sharedCluster(t *testing.T) (*cluster, []engine.Log, []*enginetest.Machine) {
+func sharedCluster(t *testing.T) (*cluster, []logapi.Log, []*enginetest.Machine) {
 	c := newCluster(t)
 	if err := c.start(); err != nil {
 		t.Fatal(err)
@@ -149,7 +149,7 @@ func testAllProposeLeaderCrashes(t *testing.T) {
 	c, logs, ms := sharedCluster(t)
 	var down int
 	until(t, "a leader", func() bool { down = int(c.nodes[0].Leader(1)) - 1; return down >= 0 })
-	up := func(all []engine.Log) []engine.Log { return slices.Delete(slices.Clone(all), down, down+1) }
+	up := func(all []logapi.Log) []logapi.Log { return slices.Delete(slices.Clone(all), down, down+1) }
 	crashed := make(chan struct{})
 	streams := streamsOfAll(c, up(logs), 2000, func(i int) {
 		if i == 1000 {
@@ -177,7 +177,7 @@ func testAllProposeLeaderCrashes(t *testing.T) {
 	}
 	more := testkit.NewStream(t)
 	more.First = 1 << 20
-	more.Run(100, 10, func() engine.Log { return l }, func(int) {})
+	more.Run(100, 10, func() logapi.Log { return l }, func(int) {})
 	until(t, "all agree", func() bool { return m.Count() == rest[0].Count() && rest[0].Count() == rest[1].Count() })
 	checkAll(t, append(streams, more), append(rest, m)...)
 	if n := m.Count(); n != 4100 {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
@@ -89,7 +90,7 @@ func testFeatureWaitsForTheLastMember(t *testing.T) {
 	}
 	for i, n := range b.nodes {
 		var err error
-		e := &inspectedEngine{member: n, machines: map[uint64]engine.Machine{}}
+		e := &inspectedEngine{member: n, machines: map[uint64]logapi.Machine{}}
 		b.all[i], err = bourse.NewBroker(c.ctx, bourse.Options{Engine: interceptedNode{e, b}})
 		c.ok(err)
 	}

@@ -95,7 +95,7 @@ func plantedInEngines() []search {
 		plantedBug{
 			name: "a placeholder panics", file: "replicate/internal/group/stall.go",
 			right:   "func (answered) Durable() bool { return false }",
-			wrong:   "func (answered) Durable() bool { return struct{ engine.Proposal }{}.Durable() }",
+			wrong:   "func (answered) Durable() bool { return struct{ logapi.Proposal }{}.Durable() }",
 			finding: `group\.\(\*Log\)\.endStall`,
 		}.foundBy(spec{SetUp: "three", Faults: *faultCount, Full: true}, repeats{2, 20}),
 		plantedBug{

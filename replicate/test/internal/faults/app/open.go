@@ -15,9 +15,9 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/offsite"
 	"github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/replicate"
@@ -262,7 +262,7 @@ func (a *app) reportRise(what string, group, value uint64) {
 }
 
 // reportState hashes a machine at indexes that are the same on all nodes. They get rarer as the state grows.
-func (a *app) reportState(group, index uint64, m engine.Machine) {
+func (a *app) reportState(group, index uint64, m logapi.Machine) {
 	every := uint64(32)
 	for every*16 < index%raftentry.RevivalCommands {
 		every *= 2

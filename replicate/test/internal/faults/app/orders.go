@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/levels"
 	"github.com/boursemq/bourse/replicate/internal/seam"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
@@ -111,7 +111,7 @@ type Status struct {
 
 	// These are for a node.
 	Node    uint64
-	Cluster engine.Report
+	Cluster logapi.Report
 	Inside  seam.State
 
 	Stats *bourse.Stats `json:",omitzero"`
