@@ -52,7 +52,7 @@ var pureImports = []string{
 	modulePath + "/internal/machine/health", modulePath + "/internal/machine/trees",
 	modulePath + "/internal/btree", modulePath + "/internal/rabbitmq/amqpprop",
 	modulePath + "/internal/wire",
-	modulePath + "/internal/invariant",
+	modulePath + "/internal/invariant", modulePath + "/internal/logapi",
 }
 
 // pureTime lists the names of package time that pure files may use: durations, but no points in time.
