@@ -56,13 +56,13 @@ func TestAStepIsAddedBehindALostOne(t *testing.T) {
 
 // A skip takes many commands. After each number of them, a step ends whose dependents the resume may or may not have reached.
 func TestStepsEndDuringAResume(t *testing.T) {
-	const n = 2 * flowStep
-	for ticks := range 7 {
+	const n = 3 * flowStep
+	for ticks := range 9 {
 		t.Run(fmt.Sprint(ticks, " ticks"), func(t *testing.T) {
 			w, q := newStepWorld(t, model.Settings{})
 			w.mirrored = true
 			// Steps are visited by number, and the named ones last.
-			steps := stepsOf("1", "2", "3:1", "4:2,3", "5", "6:5", "cancelled:1", "join:cancelled,2", "late", "behind:late")
+			steps := stepsOf("1", "2", "next", "3:1", "4:2,3", "5", "6:5", "cancelled:1", "join:cancelled,2", "late", "behind:late")
 			require.NoError(t, w.add(model.FlowAddition{Flow: "f", Steps: steps}, q, model.Message{}))
 			for i := 7; i <= n; i += 100 {
 				steps = nil
@@ -73,7 +73,7 @@ func TestStepsEndDuringAResume(t *testing.T) {
 			}
 			w.abortStep(q[0], "1")
 			w.rest()
-			w.attach(q[0], 1) // it takes step 2, and the others stay in the queue
+			w.attach(q[0], 1) // it takes step 2 and then the next, and the others stay in the queue
 			second := w.held[0]
 
 			w.skipStep("1")
@@ -81,9 +81,9 @@ func TestStepsEndDuringAResume(t *testing.T) {
 				w.tick()
 			}
 			w.check()
+			w.settle(second, model.SettleAck, "")
 			w.abortStep(q[0], "5")
 			w.abortStep(q[0], "late")
-			w.settle(second, model.SettleAck, "")
 			w.check()
 			w.rest()
 			states := w.steps("f", model.StepQuery{Names: []string{"4", "join", "6", "behind", "7"}})
