@@ -100,18 +100,11 @@ func (c *connection) bind(b bourse.Binding, args frame.Table, target resource, w
 	defer cancel()
 	with = append(with, undeclared...)
 	err = c.broker.Declare(ctx, append(with, b)...)
-	if x.Kind != bourse.HeadersMatch && b.Headers != nil && lacksVariants(err) {
-		b.Headers = nil
-		err = c.broker.Declare(ctx, append(with, b)...)
-	}
 	if errors.Is(err, bourse.ErrNoExchange) {
 		return from.missing()
 	}
 	return target.explain(err)
 }
-
-// lacksVariants reports whether err may mean that the broker is too old for a route.Variant.
-func lacksVariants(err error) bool { return lacksFeature(err) || errors.Is(err, bourse.ErrInvalid) }
 
 // unbind deletes b. A binding that does not exist is no error.
 func (c *connection) unbind(b bourse.Binding, args frame.Table) error {
@@ -123,7 +116,7 @@ func (c *connection) unbind(b bourse.Binding, args frame.Table) error {
 		ctx, cancel := c.call()
 		defer cancel()
 		err = c.broker.Delete(ctx, b)
-		if x.Kind != bourse.HeadersMatch && b.Headers != nil && (err == nil || errors.Is(err, bourse.ErrNotFound) || lacksVariants(err)) {
+		if x.Kind != bourse.HeadersMatch && b.Headers != nil && (err == nil || errors.Is(err, bourse.ErrNotFound)) {
 			err = c.unbindEarlier(ctx, b)
 		}
 	}
@@ -161,7 +154,7 @@ func (c *connection) validateBinding(b bourse.Binding, args frame.Table) error {
 	return nil
 }
 
-// unbindEarlier deletes the binding that a broker without variants has made for b. Only its note shows the arguments.
+// unbindEarlier deletes the binding for b that old data has without a route.Variant. Only its note shows the arguments.
 func (c *connection) unbindEarlier(ctx context.Context, b bourse.Binding) error {
 	b.Headers = nil
 	t, err := backend.PartsOf(c.broker).Backend.Topology(ctx)

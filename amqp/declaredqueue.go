@@ -77,7 +77,7 @@ func (q *declaredQueue) compare(r resource, have bourse.Queue) error {
 		return r.inequivalent(model.ArgQueueType, q.sent.Type(), typ)
 	}
 	want := q.sent.Values(q.Queue)
-	// As in RabbitMQ, the timeout is not compared. Earlier releases have stored a digest that includes it.
+	// As in RabbitMQ, the timeout is not compared. The digest in an old note includes it.
 	timeout := amqpargs.Value{Name: model.ArgConsumerTimeout, Value: q.sent.Timeout().Milliseconds()}
 	if q.sent.Timeout() != 0 && note.Digest == amqpargs.Digest(append(want, timeout)) {
 		return nil

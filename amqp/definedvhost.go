@@ -80,7 +80,7 @@ func (f definer) Check(ctx context.Context, def, since *amqpdefs.VHost, b *bours
 	v := newVHost(f.server, def.Name, b)
 	missing, _, err := v.undeclared(ctx, newDefinition(def), newDefinition(since))
 	if err == nil {
-		_, err = v.dryRun(ctx, missing)
+		_, err = v.broker.Reconcile(ctx, bourse.ReconcileOptions{DryRun: true}, missing...)
 	}
 	return err
 }
@@ -100,7 +100,7 @@ func (f definer) Declare(ctx context.Context, name string, since *amqpdefs.VHost
 		return out, err
 	}
 	// Only Declare leaves a queue alone that somebody else has just created. It does not say what it has done, so the dry run counts.
-	changes, err := v.dryRun(ctx, missing)
+	changes, err := v.broker.Reconcile(ctx, bourse.ReconcileOptions{DryRun: true}, missing...)
 	if err != nil || len(changes) == 0 {
 		return out, err
 	}

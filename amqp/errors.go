@@ -143,9 +143,6 @@ func exceptionOf(err error) *exception {
 	case isAny(err, bourse.ErrUnknownOutcome, context.Canceled):
 		e.code = connectionForced
 		e.reason = "the broker did not answer, and the outcome is unknown"
-	case errors.Is(err, bourse.ErrOldMember) && !refusesOnlyASetting(err):
-		e.code = connectionForced
-		e.reason = "a node of the cluster runs a release without AMQP; upgrade all nodes"
 	case isAny(err, bourse.ErrInvalid, bourse.ErrPrecondition, bourse.ErrTooMany, bourse.ErrQueueFull):
 		e.reason = strings.TrimPrefix(err.Error(), "bourse: ")
 		e.code = preconditionFailed

@@ -149,7 +149,7 @@ func (c *connection) declareExchange(r resource, m *frame.Method) error {
 	if err != nil {
 		return err
 	}
-	err = v.declareOrEarlier(ctx, created, earlierExchange(created))
+	err = v.broker.Declare(ctx, created)
 	if err == nil && v.defined.Load() != defined { // Enforce may have missed it
 		err = v.enforceOnExchange(ctx, r.name, new(amqpdefs.Outcome))
 	}

@@ -160,7 +160,7 @@ func (v *vhost) enforceOnQueue(ctx context.Context, name string, out *amqpdefs.O
 	if err != nil {
 		return errors.New(reasonOf(err))
 	}
-	if typ == "quorum" && amqpnote.Parse(have.Note).Type == "" && have.Priorities == 1 { // as an earlier release has imported it
+	if typ == "quorum" && amqpnote.Parse(have.Note).Type == "" && have.Priorities == 1 { // an old import, see upgrade.go
 		want.Priorities = model.QuorumLevels
 		want.QuorumPriorities = true
 	}
@@ -172,33 +172,19 @@ func (v *vhost) enforceOnQueue(ctx context.Context, name string, out *amqpdefs.O
 	return unlessGone(v.applyPolicy(ctx, have, want, out))
 }
 
-// applyPolicy updates a queue. A cluster that is being upgraded gets what it can have now, and the rest later.
+// applyPolicy updates a queue.
 func (v *vhost) applyPolicy(ctx context.Context, have, want bourse.Queue, out *amqpdefs.Outcome) error {
-	update := func(want bourse.Queue) error {
-		differences := amqpargs.Changes(have, want)
-		if differences == "" {
-			return nil
-		}
-		if want.TTL != have.TTL { // As in RabbitMQ, a message keeps the TTL with which it has arrived.
-			want.TTLGeneration = nextGeneration(have.TTLGeneration, want.TTL)
-		}
-		if err := v.broker.Update(ctx, want); err != nil {
-			return err
-		}
-		out.Changes = append(out.Changes, fmt.Sprintf("%v: %s", v.queue(have.Name), differences))
+	differences := amqpargs.Changes(have, want)
+	if differences == "" {
 		return nil
 	}
-	err := update(want)
-	if !lacksTaggedState(err) {
+	if want.TTL != have.TTL { // As in RabbitMQ, a message keeps the TTL with which it has arrived.
+		want.TTLGeneration = nextGeneration(have.TTLGeneration, want.TTL)
+	}
+	if err := v.broker.Update(ctx, want); err != nil {
 		return err
 	}
-	out.Deferred = true
-	out.Warnings = append(out.Warnings, fmt.Sprintf("the policy of %v waits for the upgrade of the cluster: %v", v.queue(have.Name), err))
-	want.TTL = have.TTL
-	want.DeadLetter.DiscardUnroutable = false
-	if err := update(want); !lacksTaggedState(err) {
-		return err
-	}
+	out.Changes = append(out.Changes, fmt.Sprintf("%v: %s", v.queue(have.Name), differences))
 	return nil
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/rabbitmq/amqpprop"
 )
 
-// A message keeps its AMQP properties in Message.Properties. They are stored, so later releases must be able to read this format:
+// A message keeps its AMQP properties in Message.Properties. They are stored, so this format must stay readable:
 //
 //	version (1 byte) | the property flags and the property list of a content header, as on the wire
 //

@@ -50,7 +50,7 @@ func (c *connection) discardIfImported(q bourse.Queue) {
 	}
 	ctx, cancel := c.call()
 	defer cancel()
-	if err := c.broker.Update(ctx, q); err != nil && !lacksFeature(err) { // consumers must work on a full disk; the next one tries again
+	if err := c.broker.Update(ctx, q); err != nil { // consumers must work on a full disk; the next one tries again
 		c.log().Warn("cannot make an imported queue discard rejected messages", "queue", q.Name, "err", err)
 	}
 }

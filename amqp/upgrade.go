@@ -2,19 +2,16 @@ package amqp
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
 )
 
-// The queues and exchanges of clients get StrictLimits, QuorumPriorities, DiscardUnroutable and Delayed without asking for them. Earlier
-// releases did not have those settings, and a cluster lacks them until all its members are upgraded. So the listener does without them when
-// it must, and adds them to what clients have declared as soon as it can.
+// The queues and exchanges of clients get StrictLimits, QuorumPriorities, DiscardUnroutable and Delayed without asking for them. Old data
+// has declarations without those settings, so the listener adds them in the background.
 
 // upgradeState says whether a virtual host may have declarations that lack those settings.
 type upgradeState struct {
@@ -25,73 +22,7 @@ type upgradeState struct {
 // upgradesPerTick bounds how long the monitor is busy with upgrades.
 const upgradesPerTick = 50
 
-// lacksFeature reports whether err means that the broker is too old for a setting.
-func lacksFeature(err error) bool { return isAny(err, bourse.ErrOldMember, backend.ErrUnsupported) }
-
-// refusesOnlyASetting reports whether err refuses one of the newer settings. The cluster can serve the client's other requests.
-func refusesOnlyASetting(err error) bool {
-	refusal, ok := errors.AsType[*engine.FeatureError](err)
-	return ok && (refusal.Feature == engine.FeatureAMQPParity || refusal.Feature == engine.FeatureTenants)
-}
-
-// lacksTaggedState reports whether err says that a member of the cluster lacks engine.FeatureTaggedState.
-func lacksTaggedState(err error) bool {
-	refusal, ok := errors.AsType[*engine.FeatureError](err)
-	return ok && refusal.Feature == engine.FeatureTaggedState
-}
-
-// declareOrEarlier declares d. If the broker is too old for d, it declares earlier.
-func (v *vhost) declareOrEarlier(ctx context.Context, d, earlier bourse.Declaration) error {
-	err := v.orWithoutDiscard([]bourse.Declaration{d}, func(ds []bourse.Declaration) error { return v.broker.Declare(ctx, ds...) })
-	if lacksFeature(err) {
-		err = v.broker.Declare(ctx, earlier)
-		v.upgrades.done.Store(false)
-	}
-	return err
-}
-
-// orWithoutDiscard calls declare with ds. If the broker is too old for them, it clears DiscardUnroutable in ds, and calls it again.
-func (v *vhost) orWithoutDiscard(ds []bourse.Declaration, declare func([]bourse.Declaration) error) error {
-	err := declare(ds)
-	if !lacksFeature(err) || !v.server.opts.Discard {
-		return err
-	}
-	for i, d := range ds {
-		if q, ok := d.(bourse.Queue); ok {
-			q.DeadLetter.DiscardUnroutable = false
-			ds[i] = q
-		}
-	}
-	defer v.upgrades.done.Store(false)
-	return declare(ds)
-}
-
-// dryRun returns what declaring ds would change. It may change ds, as orWithoutDiscard does.
-func (v *vhost) dryRun(ctx context.Context, ds []bourse.Declaration) (changes []bourse.Change, err error) {
-	err = v.orWithoutDiscard(ds, func(ds []bourse.Declaration) error {
-		changes, err = v.broker.Reconcile(ctx, bourse.ReconcileOptions{DryRun: true}, ds...)
-		return err
-	})
-	return changes, err
-}
-
-// earlierQueue returns q without the settings that its client has not asked for.
-func earlierQueue(q bourse.Queue) bourse.Queue {
-	q.DeadLetter.DiscardUnroutable = false
-	q.StrictLimits = q.ZeroMessages || q.ZeroBytes || q.DeadLetterRefused
-	if q.QuorumPriorities {
-		q.QuorumPriorities = false
-		q.Priorities = 1
-	}
-	return q
-}
-
-func earlierExchange(x bourse.Exchange) bourse.Exchange {
-	x.Delayed = false
-	return x
-}
-
-// upgradedQueue is the inverse of earlierQueue. It reports whether q is a client's queue that lacks a setting.
+// upgradedQueue returns q with those settings. It reports whether q is a client's queue that lacks a setting.
 func upgradedQueue(q bourse.Queue) (_ bourse.Queue, changed bool) {
 	typ := amqpnote.Parse(q.Note).Type
 	if typ != "" && !q.StrictLimits && (q.MaxMessages > 0 || q.MaxBytes > 0) && q.Overflow != bourse.Block {
@@ -134,7 +65,7 @@ func (v *vhost) upgradeSome(slowTick bool) {
 			left--
 		}
 	}
-	if err != nil && !u.failed && !lacksFeature(err) && ctx.Err() == nil {
+	if err != nil && !u.failed && ctx.Err() == nil {
 		v.server.opts.Logger.Warn("cannot upgrade what AMQP clients have declared", "vhost", v.name, "err", err)
 	}
 	u.failed = err != nil

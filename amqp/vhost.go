@@ -192,7 +192,7 @@ func (v *vhost) createQueue(c *connection, q bourse.Queue) error {
 	defer cancel()
 	session := v.checkSession()
 	q = v.placed(q)
-	err := v.declareOrEarlier(ctx, q, earlierQueue(q))
+	err := v.broker.Declare(ctx, q)
 	// Unless the declaration was clearly refused, the queue may exist, and must then be deleted with its connection.
 	if q.Exclusive && !isAny(err, bourse.ErrInvalid, bourse.ErrPrecondition, bourse.ErrLocked, bourse.ErrTooMany) {
 		v.mu.Lock()

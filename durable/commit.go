@@ -127,13 +127,8 @@ func (q *queue) attempt(ctx context.Context, w *model.JournalWrite) (model.Journ
 	return q.unacked.Consumer.Record(ctx, q.unacked.Ticket, *w)
 }
 
-// refused reports whether err says that a call breaks a rule or a limit. ErrOldMember matches ErrInvalid too, but an upgrade cures it.
-func refused(err error) bool { return errors.Is(err, bourse.ErrInvalid) && !needsUpgrade(err) }
-
-// needsUpgrade reports whether a server or a member of the cluster is of a release that does not know a write.
-func needsUpgrade(err error) bool {
-	return errors.Is(err, bourse.ErrOldMember) || errors.Is(err, backend.ErrUnsupported)
-}
+// refused reports whether err says that a call breaks a rule or a limit.
+func refused(err error) bool { return errors.Is(err, bourse.ErrInvalid) }
 
 // temporary reports whether another attempt may succeed. context.Canceled comes from untilDeadline, and the deadline may have moved.
 func temporary(err error) bool {

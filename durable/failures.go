@@ -147,12 +147,7 @@ func (c *call) storeFailures(ctx context.Context) error {
 			continue
 		}
 		f.Next = c.write.Name
-		err := r.commitFailure(ctx, f)
-		if needsUpgrade(err) {
-			r.warn("a failed step cannot be stored yet, so it runs again in later runs of its job", "step", f.name, "err", err)
-			continue
-		}
-		if err != nil {
+		if err := r.commitFailure(ctx, f); err != nil {
 			return errtext.Errorf("store the failure of step %.64q: %w", f.name, err)
 		}
 		f.stored = true

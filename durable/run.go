@@ -42,8 +42,7 @@ type Run struct {
 //   - If h has got the stored error of a Step, and does not go on as it did the first time, the result is ErrChanged.
 //   - If h returns the stored error of a Step that has failed for good, the job is dead-lettered at once.
 //
-// In a cluster with a member of an earlier release the job fails with ErrOldMember before h is called, and through the server of an earlier
-// release with remote.ErrUnsupported. Handler panics if h is nil.
+// Handler panics if h is nil.
 //
 // With Subscribe or Get, check Delivery.Suspended before an Ack. The Logging middleware writes "job suspended", the metrics count the
 // delivery as released, and Inbox.Handle records the ID only when the job is done.

@@ -29,7 +29,7 @@ import (
 //   - ErrMemoryFull and ErrDiskFull, at once, for a signal that would have to be kept. One that wakes its job is accepted at
 //     Options.MemoryLimit, and below the free disk space that publishes need.
 //   - ErrUnknownOutcome: send the same value again. If that gets ErrNotFound, the first one may have let the job finish.
-//   - ErrOldMember, ErrNoQuorum, ErrClosed, ErrStorage or ctx.Err().
+//   - ErrNoQuorum, ErrClosed, ErrStorage or ctx.Err().
 //
 // In a flow, a step that is not added yet is ErrNotFound. For a step that is on its way to its queue, Signal waits until it has arrived.
 func Signal(ctx context.Context, b *bourse.Broker, queue, id, name string, value any) error {

@@ -90,10 +90,7 @@ func originKeyOf(ctx context.Context, d *bourse.Delivery) ([]byte, error) {
 		return nil, nil
 	}
 	opened, err := unacked.Consumer.OpenJournal(ctx, unacked.Ticket)
-	switch {
-	case errors.Is(err, bourse.ErrOldMember), errors.Is(err, backend.ErrUnsupported):
-		return nil, nil
-	case err != nil:
+	if err != nil {
 		return nil, errorf("ask the queue which run of the unique job this is: %w", err)
 	}
 	return identity.OriginKey(d.Queue, m, opened.Journal), nil

@@ -52,7 +52,6 @@ type Broker struct {
 	cycles      *cycleBreaker
 	unregister  func() // stops following the clock
 
-	hasAMQP       atomic.Bool   // engine.FeatureAMQP is known to have started, so that a publish need not ask
 	redeclared    atomic.Int64  // bytes that redeclare has spent since the log last accepted a declaration
 	clusterID     atomic.Uint64 // see Identity
 	routeCache    routeCache

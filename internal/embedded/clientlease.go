@@ -3,7 +3,6 @@ package embedded
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -13,7 +12,7 @@ import (
 // grantedLease returns the lease that a consumer of a queue gets. An exclusive queue ends with the session of its client, so there is
 // nothing to keep.
 func (b *Broker) grantedLease(def *model.QueueDef, lease model.ClientLease) model.ClientLease {
-	if lease.Length == 0 || def.Exclusive || !b.Mode.Alone() && !slices.Contains(b.Replicas.First.Features(), engine.FeatureSessions) {
+	if lease.Length == 0 || def.Exclusive {
 		return model.ClientLease{}
 	}
 	return lease
@@ -24,9 +23,6 @@ func (b *Broker) Claim(ctx context.Context, x backend.Claim, to backend.Listener
 		return nil, nil, err
 	}
 	def, r, err := b.find(ctx, x.Queue, x.QueueID)
-	if err == nil && !b.Mode.Alone() {
-		err = b.Mode.Need(ctx, engine.FeatureSessions, "a client's claim")
-	}
 	if err != nil {
 		return nil, nil, notFoundIfGone(err)
 	}

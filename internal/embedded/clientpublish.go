@@ -6,16 +6,14 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// CanRelay checks the feature only if the engine knows the releases of its replicas. With any other engine, the program that starts a
-// server is responsible for that.
+// CanRelay waits until this node takes calls.
 func (b *Broker) CanRelay(ctx context.Context) (maxBodyBytes int, err error) {
 	err = b.CheckOpen()
-	if _, knows := b.engine.(logapi.Upgrader); knows && err == nil {
-		err = b.Mode.Need(ctx, engine.FeatureClients, "remote.Server")
+	if err == nil {
+		err = b.Mode.AwaitReadyUnlessFull(b.Guard.Shield(ctx))
 	}
 	return b.opts.MaxBodyBytes, err
 }

@@ -41,14 +41,14 @@ func (b *Broker) Rebalance(ctx context.Context, replicas int) error {
 	if replicas != 1 && replicas != 3 && replicas != 5 {
 		return engine.Invalid("replicas", "is %d, want 1, 3 or 5", replicas)
 	}
-	return b.place(ctx, "Broker.Rebalance", func(e logapi.Placer) error { return e.Rebalance(ctx, replicas) })
+	return b.place(ctx, func(e logapi.Placer) error { return e.Rebalance(ctx, replicas) })
 }
 
 func (b *Broker) PauseMoves(ctx context.Context, paused bool) error {
-	return b.place(ctx, "Broker.PauseMoves", func(e logapi.Placer) error { return e.PauseMoves(ctx, paused) })
+	return b.place(ctx, func(e logapi.Placer) error { return e.PauseMoves(ctx, paused) })
 }
 
-func (b *Broker) place(ctx context.Context, call string, change func(logapi.Placer) error) error {
+func (b *Broker) place(ctx context.Context, change func(logapi.Placer) error) error {
 	e, ok := b.engine.(logapi.Placer)
 	if !ok {
 		return engine.Invalid("Options.Engine", "is not a cluster that places replicas; that needs replicate.Config.Join")
@@ -56,7 +56,7 @@ func (b *Broker) place(ctx context.Context, call string, change func(logapi.Plac
 	if err := b.CheckOpen(); err != nil {
 		return err
 	}
-	if err := b.Mode.Need(ctx, engine.FeaturePlacement, call); err != nil {
+	if err := b.Mode.AwaitReadyUnlessFull(b.Guard.Shield(ctx)); err != nil {
 		return err
 	}
 	return change(e)

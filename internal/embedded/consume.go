@@ -65,9 +65,6 @@ func (b *Broker) attach(
 	if err == nil {
 		err = b.early.awaitUnlessStalled(ctx, r, queue) // or WorkOne could find the queue empty
 	}
-	if err == nil && opts.Exclusive {
-		err = b.Mode.Need(ctx, engine.FeatureAMQP, "SubscribeOptions.Exclusive")
-	}
 	var c *consumer.Consumer
 	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && b.replaced(ctx, &def, &r) {
 		c, err = r.Consumers.AttachLeased(ctx, def, opts, b.grantedLease(&def, lease), to)

@@ -140,7 +140,7 @@ func (b *Broker) Update(ctx context.Context, d model.Declaration) error {
 		err = b.checkSchedules(ctx, ds)
 	}
 	if err == nil {
-		err = b.needSettings(ctx, ds)
+		err = b.checkReplicas(ctx, ds)
 	}
 	if err == nil {
 		err = b.early.awaitDeclared(ctx, ds) // a new limit must not refuse them
@@ -157,9 +157,6 @@ func (b *Broker) Update(ctx context.Context, d model.Declaration) error {
 		updated[i].Name = def.Name
 		updated[i].Shards = def.Shards
 		updated[i].Note = def.Note
-	}
-	if err := b.checkByteLimits(ctx, updated); err != nil {
-		return err
 	}
 	if err := b.noteEndOfHistory(ctx, before, updated); err != nil {
 		return err

@@ -3,7 +3,6 @@ package embedded
 import (
 	"context"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
@@ -17,19 +16,11 @@ func (b *Broker) deleteSealed(ctx context.Context, only model.RemoveOnly, ds []m
 	if err := b.Mode.AwaitReadyUnlessFull(b.Guard.Shield(ctx)); err != nil {
 		return err
 	}
-	if err := b.Mode.Need(ctx, engine.FeatureDeleteIf, "DeleteOnly"); err != nil {
-		return err
-	}
 	for {
 		if err := b.Replicas.AwaitCurrent(ctx); err != nil {
 			return err
 		}
 		t := b.Routes.Load()
-		if len(t.Seals(ds, false)) > 0 {
-			if err := b.Mode.Need(ctx, engine.FeatureAMQP, "DeleteOnly for a transient queue"); err != nil {
-				return err
-			}
-		}
 		sealed, again, err := b.Replicas.Seal(ctx, only, t.Seals(ds, b.Replicas.SeparateLogs))
 		var inFlows []topology.Seal
 		if err == nil && !again && only&model.OnlyEmpty != 0 {

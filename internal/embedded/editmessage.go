@@ -26,7 +26,7 @@ func (b *Broker) Change(ctx context.Context, l backend.Locator, c backend.Change
 	}
 	change := model.Change{Queue: id, Position: l.Position, What: c.What, Priority: c.Priority, Abort: c.Abort}
 	if c.What == model.ChangeReschedule {
-		change.Due, err = b.newDueTime(ctx, c.Due)
+		change.Due, err = b.newDueTime(c.Due)
 		if err != nil {
 			return err
 		}
@@ -37,14 +37,14 @@ func (b *Broker) Change(ctx context.Context, l backend.Locator, c backend.Change
 }
 
 // newDueTime checks and converts the time of a ChangeReschedule.
-func (b *Broker) newDueTime(ctx context.Context, at time.Time) (model.Instant, error) {
+func (b *Broker) newDueTime(at time.Time) (model.Instant, error) {
 	switch {
 	case at.Before(time.Unix(0, 0)): // most likely a time that was never set, which must not start the job
 		return 0, engine.Invalid("at", "is %v; to run the job now, pass the present time", at)
 	case at.Sub(b.Clock.Shown()) > model.MaxDelay || at.After(time.Unix(0, int64(model.Never))):
 		return 0, engine.Invalid("at", "is more than %v ahead", time.Duration(model.MaxDelay))
 	}
-	return model.Instant(at.UnixNano()), b.Mode.Need(ctx, engine.FeatureTaggedState, "Broker.Reschedule")
+	return model.Instant(at.UnixNano()), nil
 }
 
 func (b *Broker) Replace(ctx context.Context, rev backend.Revision) (bool, error) {

@@ -26,7 +26,6 @@ type addition struct {
 	parking      *replica.Replica
 	given        *backend.FlowAddition
 	fingerprints []uint64 // of the given steps
-	checked      bool     // the log takes model.StepChecks
 	bytes        int64    // of the bodies of the call
 	offered      bool     // the call is OfferSteps
 
@@ -39,25 +38,18 @@ type addition struct {
 }
 
 func (b *Broker) newAddition(a *backend.FlowAddition, parking *replica.Replica) *addition {
-	x := &addition{broker: b, parking: parking, given: a, checked: b.Replicas.First.State.Rules() >= machine.RulesFlowChecks}
-	if x.checked {
-		x.fingerprints = make([]uint64, len(a.Steps))
-		for i := range a.Steps {
-			x.fingerprints[i] = model.Fingerprint(&a.Steps[i], &a.Messages[i])
-		}
+	x := &addition{broker: b, parking: parking, given: a, fingerprints: make([]uint64, len(a.Steps))}
+	for i := range a.Steps {
+		x.fingerprints[i] = model.Fingerprint(&a.Steps[i], &a.Messages[i])
 	}
 	return x
 }
 
 // compare finds the steps that are new, and the run number that they get: that of their parent step, that of the existing flow with their
 // ID, or a new one.
-func (x *addition) compare(ctx context.Context) (err error) {
+func (x *addition) compare(ctx context.Context) error {
 	x.fresh = *x.given
-	if x.checked {
-		err = x.leaveOutStored(ctx)
-	} else if x.given.Parent == "" {
-		err = x.findRun(ctx)
-	}
+	err := x.leaveOutStored(ctx)
 	if err == nil && x.given.Parent == "" && x.given.Resumes && (!x.found.Exists || x.found.Run != x.given.Run) {
 		err = errtext.Errorf("%w: the flow has ended and was forgotten while its steps were being added", engine.ErrPrecondition)
 	}
@@ -68,16 +60,6 @@ func (x *addition) compare(ctx context.Context) (err error) {
 		x.fresh.Run = x.found.Run
 	default:
 		x.fresh.Run = int64(brokerenv.RandomID() >> 1)
-	}
-	return err
-}
-
-// findRun only looks up the run number. compare can do no more while a member of the cluster lacks machine.RulesFlowChecks.
-func (x *addition) findRun(ctx context.Context) error {
-	run, err := x.parking.Flows.RunNumber(ctx, x.given.Flow)
-	x.found = model.Comparison{Exists: run != nil}
-	if run != nil {
-		x.found.Run = *run
 	}
 	return err
 }
@@ -234,7 +216,7 @@ func (*sealedError) Error() string { return "the queue of a step is about to be 
 // routed.
 func (x *addition) confirmQueues(ctx context.Context) error {
 	b := x.broker
-	if len(x.queues) == 0 || !b.Replicas.SealsFlows() {
+	if len(x.queues) == 0 || !b.Replicas.SeparateLogs {
 		return nil
 	}
 	if err := b.Replicas.AwaitCurrent(ctx); err != nil {
@@ -254,11 +236,7 @@ func (x *addition) try(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var checks *model.StepChecks
-	if x.checked {
-		checks = &x.checks
-	}
-	return x.broker.proposeSteps(ctx, &x.fresh, checks, parts, x.parking)
+	return x.broker.proposeSteps(ctx, &x.fresh, &x.checks, parts, x.parking)
 }
 
 func (x *addition) logDifferent() {

@@ -14,7 +14,7 @@ import (
 )
 
 func (b *Broker) RetryFlow(ctx context.Context, id string) error {
-	return b.resumeFlow(ctx, id, "flow.Retry", func(dst []byte, at model.Instant) []byte { return machine.AppendFlowRetry(dst, at, id) })
+	return b.resumeFlow(ctx, id, func(dst []byte, at model.Instant) []byte { return machine.AppendFlowRetry(dst, at, id) })
 }
 
 func (b *Broker) SkipStep(ctx context.Context, s backend.FlowStep) error {
@@ -25,7 +25,7 @@ func (b *Broker) SkipStep(ctx context.Context, s backend.FlowStep) error {
 	if err != nil {
 		return err
 	}
-	return b.resumeFlow(ctx, s.Flow, "flow.Skip", func(dst []byte, at model.Instant) []byte {
+	return b.resumeFlow(ctx, s.Flow, func(dst []byte, at model.Instant) []byte {
 		if in.Number != 0 {
 			return machine.AppendFlowSkipRetrying(dst, at, s.Flow, s.Step, in)
 		}
@@ -48,15 +48,12 @@ func (b *Broker) retryingJob(ctx context.Context, s backend.FlowStep) (none mode
 	if err != nil || len(found) == 0 || found[0].Failures == 0 {
 		return none, err
 	}
-	return model.QueuedJob{Run: r.Flow.Run, Number: found[0].Number}, b.Mode.Need(ctx, engine.FeatureTaggedState, "flow.Skip")
+	return model.QueuedJob{Run: r.Flow.Run, Number: found[0].Number}, nil
 }
 
 // resumeFlow proposes a retry or a skip, once the flow knows of all that the caller can have seen in its queues.
-func (b *Broker) resumeFlow(ctx context.Context, id, call string, command commandlog.Encoder) error {
+func (b *Broker) resumeFlow(ctx context.Context, id string, command commandlog.Encoder) error {
 	parking, err := b.flowReplica(ctx)
-	if err == nil {
-		err = b.Mode.Need(ctx, engine.FeatureDurable, call)
-	}
 	// The first round brings the deaths and the losses of dead letters. A loss causes a probe, whose echo comes with the second round.
 	for round := 0; round < 2 && err == nil; round++ {
 		err = syncFlow(ctx, parking, id)

@@ -9,7 +9,6 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
-	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -57,9 +56,7 @@ func (x *addition) keepFirst(count int) {
 	first.Messages = first.Messages[:count]
 	first.Close = false
 	x.given = &first
-	if x.checked {
-		x.fingerprints = x.fingerprints[:count]
-	}
+	x.fingerprints = x.fingerprints[:count]
 }
 
 // checkQueue is Broker.checkTakesSteps, except that measureRoom has already decided for an offer to a queue with Block, and that the
@@ -95,7 +92,7 @@ func (x *addition) blockingTargets() (all []*blockingTarget) {
 		if m.RoutingKey == harmless || x.given.IsCallback(model.StepKeyOf(name)) {
 			continue
 		}
-		if _, isNew := slices.BinarySearch(x.found.New, i); x.checked && !isNew {
+		if _, isNew := slices.BinarySearch(x.found.New, i); !isNew {
 			continue
 		}
 		targets, _ := t.Route("", m.RoutingKey, nil, few[:0]) // the default exchange exists
@@ -120,7 +117,7 @@ func (x *addition) blockingTargets() (all []*blockingTarget) {
 // measureRoom returns how many of the given steps can be stored now.
 func (x *addition) measureRoom(ctx context.Context, awaited model.QueueID) (backend.StepsTaken, error) {
 	taken := backend.StepsTaken{Count: len(x.given.Steps)}
-	if x.checked && x.found.Exists && !x.found.Open { // no room would get further steps into the flow
+	if x.found.Exists && !x.found.Open { // no room would get further steps into the flow
 		return taken, nil
 	}
 	targets := slices.DeleteFunc(x.blockingTargets(), func(t *blockingTarget) bool { return x.exceeds(ctx, t.def.ID) })
@@ -162,13 +159,9 @@ func (x *addition) countFitting(ctx context.Context, target *blockingTarget) (in
 	if holder == nil {
 		return len(target.indexes), nil // encodeSteps reports that the queue is gone
 	}
-	unsent := 0
-	if b.countsUnsentSteps() {
-		var err error
-		unsent, err = x.parking.Flows.UnsentTo(ctx, target.def.ID)
-		if err != nil || unsent > maxUnsentSteps {
-			return 0, err
-		}
+	unsent, err := x.parking.Flows.UnsentTo(ctx, target.def.ID)
+	if err != nil || unsent > maxUnsentSteps {
+		return 0, err
 	}
 	if err := holder.Log.AwaitCurrent(ctx); err != nil { // the replica must have the steps that are no longer unsent
 		return 0, err
@@ -188,11 +181,6 @@ func (x *addition) countFitting(ctx context.Context, target *blockingTarget) (in
 func (x *addition) estimateSize(i int) uint32 {
 	names := 2*len(x.given.Flow) + len(x.given.Steps[i].Name)
 	return uint32(stepOverheadBytes + names + x.given.Messages[i].Size())
-}
-
-// countsUnsentSteps reports whether every node can tell how many steps are on their way to a queue.
-func (b *Broker) countsUnsentSteps() bool {
-	return b.Replicas.First.State.Rules() >= machine.RulesDurable
 }
 
 func (b *Broker) AwaitStepRoom(ctx context.Context, w backend.StepWait) error {
@@ -233,10 +221,8 @@ func (b *Broker) AwaitStepRoom(ctx context.Context, w backend.StepWait) error {
 }
 
 func (b *Broker) awaitRoom(ctx context.Context, parking, holder *replica.Replica, queue model.QueueID) error {
-	if b.countsUnsentSteps() {
-		if err := parking.Flows.AwaitSentTo(ctx, queue); err != nil {
-			return err
-		}
+	if err := parking.Flows.AwaitSentTo(ctx, queue); err != nil {
+		return err
 	}
 	if err := holder.Log.AwaitCurrent(ctx); err != nil {
 		return err

@@ -20,12 +20,9 @@ import (
 // the whole command that holds it.
 const flowCommandBytes = 4 << 10
 
-// flowReplica returns the replica that holds the flows, once the broker can use them.
+// flowReplica returns the replica that holds the flows, once this node takes calls.
 func (b *Broker) flowReplica(ctx context.Context) (*replica.Replica, error) {
 	_, parking, err := b.find(ctx, model.ParkingQueue, 0)
-	if err == nil {
-		err = b.Mode.Need(ctx, engine.FeatureWorkflows, "Flow")
-	}
 	return parking, cmp.Or(err, ctx.Err())
 }
 
@@ -45,10 +42,7 @@ func (b *Broker) beginAddition(ctx context.Context, a *backend.FlowAddition) (*a
 	}
 	parking, err := b.flowReplica(ctx)
 	for i := 0; i < len(a.Messages) && err == nil; i++ {
-		err = b.needFields(ctx, &a.Messages[i])
-	}
-	if field := a.RecoveryField(); err == nil && field != "" {
-		err = b.Mode.Need(ctx, engine.FeatureDurable, field)
+		err = b.awaitTime(ctx, &a.Messages[i])
 	}
 	if err == nil && b.Mode.AnyNode() {
 		// A step that is routed to a queue which has been recreated meanwhile would be cancelled, and not routed again.
@@ -283,10 +277,6 @@ func (b *Broker) ListFlows(ctx context.Context, q backend.FlowsQuery) (page back
 	}
 	q.Unserved = b.currentUnservedQueues()
 	page, err = parking.Flows.List(ctx, q)
-	if err == nil && !page.Filtered && (q.Name != "" || q.Attention) {
-		return backend.FlowsPage{}, errtext.Errorf("%w: the node that stores the flows cannot filter them by name or attention; upgrade it",
-			engine.ErrOldMember)
-	}
 	for i := range page.Flows {
 		b.nameQueues(&page.Flows[i])
 	}

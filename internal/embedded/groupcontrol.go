@@ -14,10 +14,6 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-var groupCalls = [...]string{
-	model.GroupPause: "Broker.PauseGroup", model.GroupResume: "Broker.ResumeGroup", model.GroupSetLimits: "Broker.SetGroupLimits",
-}
-
 var errTooManyGroups = errtext.Errorf("%w: %d message groups of the queue are paused or have limits; resume some or clear their limits, "+
 	"and put the limits that most groups share into Queue.GroupConcurrency and Queue.GroupRate", engine.ErrTooMany,
 	model.MaxConfiguredGroups)
@@ -32,9 +28,6 @@ func (b *Broker) ControlGroup(ctx context.Context, queue string, c model.GroupCh
 		return err
 	}
 	if err := b.refuseOtherShard(q.def.ID, c.Group); err != nil {
-		return err
-	}
-	if err := b.Mode.Need(ctx, engine.FeatureTenants, groupCalls[c.Action]); err != nil {
 		return err
 	}
 	how := commandlog.Durably

@@ -8,10 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
-	"github.com/boursemq/bourse/internal/embedded/consumer"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
@@ -23,7 +21,7 @@ func (b *Broker) SearchJobs(ctx context.Context, s backend.JobSearch) (found bac
 	if err := cmp.Or(s.Check(), ctx.Err(), b.CheckOpen()); err != nil {
 		return found, err
 	}
-	if err := b.Mode.Need(ctx, engine.FeatureTaggedState, "Broker.Jobs"); err != nil {
+	if err := b.Mode.AwaitReadyUnlessFull(b.Guard.Shield(ctx)); err != nil {
 		return found, err
 	}
 	if !b.Mode.AnyNode() {
@@ -82,9 +80,6 @@ func (b *Broker) EraseHistory(ctx context.Context, e backend.Erasure) error {
 	if err != nil {
 		return err
 	}
-	if err := b.Mode.Need(ctx, engine.FeatureTaggedState, "Queue.History"); err != nil {
-		return err
-	}
 	// The first note covers a crash after the erasure, and the second a scrub that has begun before it.
 	if err := b.noteErasure(ctx); err != nil {
 		return err
@@ -124,9 +119,7 @@ func (b *Broker) noteEndOfHistory(ctx context.Context, before *topology.Topology
 	return nil
 }
 
-func (b *Broker) NeedLargeValues(ctx context.Context) error {
-	return consumer.NeedLargeValues(ctx, b.Mode)
-}
+func (b *Broker) NeedLargeValues(context.Context) error { return nil }
 
 // eraseCorruptHistory is called when a backup or a compaction has failed. History must not stop those for as long as its window lasts. It
 // reports whether it has erased the history of some jobs.

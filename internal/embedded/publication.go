@@ -371,7 +371,7 @@ func (p *publication) start(ctx context.Context, before *memoryRun) error {
 	if err := ctx.Err(); err != nil {
 		return p.describe(err)
 	}
-	if err := p.broker.needFields(ctx, &p.message); err != nil {
+	if err := p.broker.awaitTime(ctx, &p.message); err != nil {
 		return p.describe(err)
 	}
 	p.message.Headers = identity.AsCopy(&p.message)

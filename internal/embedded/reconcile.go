@@ -5,7 +5,6 @@ import (
 	"context"
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/invariant"
@@ -32,9 +31,6 @@ func (b *Broker) Reconcile(ctx context.Context, opts backend.ReconcileOptions, d
 	planned, updated, err := b.Replicas.First.Drafts.DryRun(machine.NewDraft(machine.RoleAll, encode(nil, 0)))
 	for i := 0; i < len(updated) && err == nil; i++ {
 		err = b.early.await(ctx, updated[i].Name) // a new limit must not refuse them
-	}
-	if err == nil {
-		err = b.checkByteLimits(ctx, updated)
 	}
 	if err != nil || opts.DryRun {
 		return planned, err
@@ -91,12 +87,6 @@ func (b *Broker) checkReconcile(ctx context.Context, opts backend.ReconcileOptio
 	}
 	if err == nil {
 		err = b.checkPlacement(ctx, ds)
-	}
-	if err == nil {
-		err = b.Mode.Need(ctx, engine.FeatureAnyNode, "Reconcile")
-	}
-	if err == nil && opts.Version != 0 {
-		err = b.Mode.Need(ctx, engine.FeatureJobRules, "ReconcileOptions.Version")
 	}
 	if err != nil {
 		return nil, err

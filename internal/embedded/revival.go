@@ -18,7 +18,7 @@ import (
 const planSeparator = "."
 
 func (b *Broker) PlanRevival(ctx context.Context, queue string) (plan engine.RevivalPlan, _ error) {
-	e, groups, err := b.revivable(ctx, queue, "Broker.PlanRevival")
+	e, groups, err := b.revivable(ctx, queue)
 	if err != nil {
 		return plan, err
 	}
@@ -52,7 +52,7 @@ func (b *Broker) PlanRevival(ctx context.Context, queue string) (plan engine.Rev
 }
 
 func (b *Broker) Revive(ctx context.Context, queue, planID string) error {
-	e, groups, err := b.revivable(ctx, queue, "Broker.Revive")
+	e, groups, err := b.revivable(ctx, queue)
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (b *Broker) Revive(ctx context.Context, queue, planID string) error {
 }
 
 // revivable returns the engine and the Raft groups of a queue, in ascending order, if the cluster can revive queues.
-func (b *Broker) revivable(ctx context.Context, queue, call string) (e logapi.Reviver, groups []uint64, _ error) {
+func (b *Broker) revivable(ctx context.Context, queue string) (e logapi.Reviver, groups []uint64, _ error) {
 	e, ok := b.engine.(logapi.Reviver)
 	if !ok {
 		return nil, nil, engine.Invalid("Options.Engine", "is not a cluster that places replicas, so no single queue can lose its majority")
@@ -80,9 +80,6 @@ func (b *Broker) revivable(ctx context.Context, queue, call string) (e logapi.Re
 	if usual, _ := e.Replicas(); usual == 0 {
 		return nil, nil, engine.Invalid("Options.Engine", "stores every queue on every member, so no single queue can lose its majority; "+
 			"if the whole cluster has, use replicate.Recover or bourse-node recover")
-	}
-	if err := b.Mode.Need(ctx, engine.FeatureNamedNodes, call); err != nil {
-		return nil, nil, err
 	}
 	if err := b.Replicas.AwaitCurrent(ctx); err != nil {
 		return nil, nil, err

@@ -9,11 +9,6 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-var scheduleCalls = [...]string{
-	model.SchedulePause: "Broker.PauseSchedule", model.ScheduleResume: "Broker.ResumeSchedule",
-	model.ScheduleBeginRun: "Broker.RunSchedule", model.ScheduleEndRun: "Broker.RunSchedule",
-}
-
 func (b *Broker) ControlSchedule(ctx context.Context, c model.ScheduleChange) error {
 	if bad := c.Validate(); bad != nil {
 		return bad
@@ -21,7 +16,7 @@ func (b *Broker) ControlSchedule(ctx context.Context, c model.ScheduleChange) er
 	if err := b.CheckOpen(); err != nil {
 		return err
 	}
-	if err := b.Mode.Need(ctx, engine.FeatureTaggedState, scheduleCalls[c.Action]); err != nil {
+	if err := b.Mode.AwaitReadyUnlessFull(b.Guard.Shield(ctx)); err != nil {
 		return err
 	}
 	how := commandlog.Durably

@@ -25,11 +25,6 @@ func (b *Broker) Signal(ctx context.Context, s backend.JobSignal) error {
 	if err != nil {
 		return err
 	}
-	if len(value) > model.MaxValueBytes {
-		if err := b.NeedLargeValues(ctx); err != nil {
-			return err
-		}
-	}
 	var step *stepSignal
 	for {
 		absent, err := b.signalInQueue(ctx, &s, value)
@@ -56,9 +51,6 @@ func (b *Broker) signalInQueue(ctx context.Context, s *backend.JobSignal, value 
 		return false, errNoStatus
 	case !t.Found:
 		return true, engine.ErrNotFound
-	}
-	if err := b.Mode.Need(ctx, engine.FeatureDurable, "durable.Signal"); err != nil {
-		return false, err
 	}
 	// A signal that wakes its job lets the job finish and free its space. One that is repeated or refused takes none.
 	how := commandlog.DurablyEarlyEvenIfLow

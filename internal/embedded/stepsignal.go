@@ -38,9 +38,6 @@ func (x *stepSignal) try(ctx context.Context, ofQueue error) (again bool, _ erro
 	if err != nil {
 		return false, err
 	}
-	if b.Replicas.First.State.Rules() < machine.RulesDurable {
-		return false, ofQueue
-	}
 	place, err := x.locate(ctx, parking)
 	if err != nil {
 		return false, err

@@ -70,7 +70,7 @@ func (tx *transaction) commit(ctx context.Context) error {
 		err = ctx.Err()
 	}
 	for i := 0; i < len(tx.messages) && err == nil; i++ {
-		err = b.needFields(ctx, &tx.messages[i])
+		err = b.awaitTime(ctx, &tx.messages[i])
 	}
 	if err == nil {
 		tx.generateIDs()                             // acquire routes the messages, and their shards depend on their IDs

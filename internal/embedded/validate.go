@@ -1,10 +1,8 @@
 package embedded
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/cron"
@@ -18,82 +16,38 @@ func (b *Broker) checkMessage(m *model.Message) error {
 
 func (b *Broker) BodyLimit() int { return b.opts.MaxBodyBytes }
 
-// needFields returns nil once the cluster has the features that the fields of m need, so that all replicas can read m. For a
-// Delay it also waits until this node knows the cluster time, from which the delay counts.
-func (b *Broker) needFields(ctx context.Context, m *model.Message) error {
+// awaitTime waits, if m has a Delay, until this node knows the cluster time, from which the delay counts.
+func (b *Broker) awaitTime(ctx context.Context, m *model.Message) error {
 	if m.Delay > 0 && b.Mode.Joining() {
-		if err := b.Mode.AwaitReadyUnlessFull(b.Guard.Shield(ctx)); err != nil {
-			return err
-		}
-	}
-	switch field := m.AMQPField(); {
-	case field != "" && !b.hasAMQP.Load():
-		err := b.Mode.Need(ctx, engine.FeatureAMQP, field) // which implies the earlier features
-		b.hasAMQP.Store(err == nil)
-		return err
-	case m.MaxRetries != 0:
-		return b.Mode.Need(ctx, engine.FeatureWorkflows, "Message.MaxRetries")
-	case m.Retry != nil:
-		return b.Mode.Need(ctx, engine.FeatureWorkflows, "Message.Retry")
+		return b.Mode.AwaitReadyUnlessFull(b.Guard.Shield(ctx))
 	}
 	return nil
 }
 
-// needSettings returns nil once all replicas can read ds, and the cluster has the nodes that they ask for. It first waits until the
-// cluster's features are known. It may change ds, see omitOptional.
-func (b *Broker) needSettings(ctx context.Context, ds []model.Declaration) error {
+// checkReplicas waits until this node takes calls. It returns an error unless the cluster has the nodes that ds ask for.
+func (b *Broker) checkReplicas(ctx context.Context, ds []model.Declaration) error {
 	if !b.Replicas.SeparateLogs {
 		return nil
 	}
 	if err := b.Mode.AwaitReadyUnlessFull(b.Guard.Shield(ctx)); err != nil {
 		return err
 	}
-	if err := b.omitOptional(ctx, ds); err != nil {
-		return err
-	}
-	features := engine.Features()
 	for _, d := range ds {
 		if q, ok := d.(model.Settings); ok {
 			if err := b.Replicas.CheckReplicas(ctx, &q); err != nil {
 				return err
 			}
 		}
-		for _, f := range slices.Backward(features) { // The error names the newest feature, which implies the others.
-			if field := model.FieldNeeding(d, f); field != "" {
-				if err := b.Mode.Need(ctx, f, field); err != nil {
-					return err
-				}
-			}
-		}
 	}
 	return nil
 }
 
-// omitOptional clears in ds the settings of bourse.JobQueue that the cluster cannot have yet.
-func (b *Broker) omitOptional(ctx context.Context, ds []model.Declaration) (failure error) {
-	refused := map[engine.Feature]bool{}
-	lacks := func(s *model.Setting) bool {
-		if _, asked := refused[s.Since]; !asked {
-			err := b.Mode.Need(ctx, s.Since, "Queue."+s.Name)
-			refused[s.Since] = errors.Is(err, engine.ErrInvalid)
-			if !refused[s.Since] {
-				failure = cmp.Or(failure, err)
-			}
-		}
-		return refused[s.Since]
-	}
-	if omitted := model.OmitOptional(ds, lacks); omitted != nil {
-		b.Log.Info("JobQueue goes without settings that the cluster lacks; after its upgrade, Update adds them", "settings", omitted)
-	}
-	return failure
-}
-
-// checkPlacement is needSettings, and also refuses new queues that the engine cannot hold.
+// checkPlacement is checkReplicas, and also refuses new queues that the engine cannot hold.
 func (b *Broker) checkPlacement(ctx context.Context, ds []model.Declaration) error {
 	if !b.Replicas.SeparateLogs {
 		return nil
 	}
-	if err := b.needSettings(ctx, ds); err != nil {
+	if err := b.checkReplicas(ctx, ds); err != nil {
 		return err
 	}
 	for _, d := range ds {

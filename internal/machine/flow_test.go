@@ -385,11 +385,6 @@ func TestPinnedMemory(t *testing.T) {
 	parking := w.queue(model.ParkingID)
 	require.Positive(t, parking.Pinned(false)[PinnedFlows])
 	require.Equal(t, "large", parking.LargestFlow())
-	run, ok := parking.FlowRun("large")
-	require.True(t, ok)
-	require.Equal(t, w.flow("large").Run, run)
-	_, ok = parking.FlowRun("unknown")
-	require.False(t, ok)
 
 	const bodyBytes = 1000
 	w.enqueue(q[0], &model.Message{Body: make([]byte, bodyBytes), DeliverAt: time.Unix(0, int64(w.now)).Add(time.Hour)}, nil)

@@ -256,9 +256,6 @@ func (q *Queue) Flow(id string, now model.Instant) (model.FlowStatus, bool) {
 	return q.graph().Flow(id, now)
 }
 
-// FlowRun returns the FlowAddition.Run of the flow with an id, even if its retention is over.
-func (q *Queue) FlowRun(id string) (run int64, ok bool) { return q.graph().FlowRun(id) }
-
 // Flows returns a page of flows, see flowgraph.Graph.Flows.
 func (q *Queue) Flows(before uint64, filter model.FlowFilter, now model.Instant) (page []model.FlowStatus, next uint64) {
 	return q.graph().Flows(before, filter, now)

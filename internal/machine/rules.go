@@ -88,6 +88,8 @@ const (
 	//   - The publish of a handler may exceed the limits of a queue with Block (maxlength.go, transaction.go).
 	RulesSafeDefaults
 
+	// RulesBaseline is the lowest version under which a broker takes calls. Lower versions only replay old logs.
+	RulesBaseline = RulesResilience
 	// RulesLatest is the highest version that this release knows.
 	RulesLatest = RulesSafeDefaults
 	// RulesAlone is the version under which single processes wrote their logs before RulesSafeDefaults. Only their replay needs it.
@@ -178,8 +180,7 @@ func (m *Machine) SetRules(r Rules) {
 	}
 }
 
-// Each meaning that a version has for the machine has a name below, and the machine's other files ask for the meaning. Package embedded and
-// its subpackages compare versions themselves, mostly to learn whether all replicas can read a command that they are about to propose.
+// Each meaning that a version has for the machine has a name below, and the machine's other files ask for the meaning.
 
 // refundsUnstarted reports whether a release with the pause NotStarted returns its tokens to the rate limits.
 func (r Rules) refundsUnstarted() bool { return r >= RulesJobs }

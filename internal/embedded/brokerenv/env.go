@@ -47,8 +47,6 @@ type Env struct {
 	History  History
 	Erasures Erasures
 	Suspects suspect.Gate // of the consumers of this process; not fixed
-
-	Lookahead atomic.Bool // the broker is known to have engine.FeatureLookahead, which never ends
 }
 
 // Now returns the time on the broker's clock.

@@ -88,8 +88,7 @@ func (s *Set) AttachLeased(
 		case machine.AnswerHeld:
 			err = errtext.Errorf("%w: it has another consumer, and one of the two is exclusive", engine.ErrInUse)
 		case machine.AnswerTooMany:
-			err = errtext.Errorf("%w consumers, limit %d, or %d in a cluster without the feature %s", engine.ErrTooMany,
-				machine.MaxConsumers, machine.MaxConsumersFirst, engine.FeatureAMQPParity)
+			err = errtext.Errorf("%w consumers, limit %d", engine.ErrTooMany, machine.MaxConsumers)
 		default:
 			err = engine.ErrClosed
 		}

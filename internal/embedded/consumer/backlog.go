@@ -2,7 +2,6 @@ package consumer
 
 import (
 	"slices"
-	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
@@ -78,11 +77,6 @@ func (c *Consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
 	default:
 		v = viewLocked(from.state, q, from.id)
 		b.NoWait = q.Def.TTL == model.NoWait
-		rate := q.Def.Rate
-		b.Charged = rate.Deliveries != 0 && m.Rules() < machine.RulesJobs
-		if b.Charged {
-			b.Refill = time.Duration(min(float64(rate.Per)*float64(rate.Burst)/float64(rate.Deliveries), float64(model.MaxDelay)))
-		}
 		b.Unsynced = from.log.HasUnsynced()
 		if b.Unsynced && v.deliverable > 0 {
 			head, _ := q.Head(m.Now)

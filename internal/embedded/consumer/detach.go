@@ -119,9 +119,6 @@ func (c *Consumer) Cancel(ctx context.Context) error {
 	if err := c.Err(); err != nil {
 		return err
 	}
-	if err := c.cluster.Need(ctx, engine.FeatureAMQP, "Subscription.Cancel"); err != nil {
-		return err
-	}
 	if err := c.await(ctx, c.Stop()); err != nil {
 		return err
 	}

@@ -94,13 +94,12 @@ func (r *testReplica) InboxHas(_ context.Context, queue model.QueueID, _ string)
 	return false, nil
 }
 
-func (*testReplica) AwaitServing(context.Context) error                 { return nil }
-func (*testReplica) PaceFor(context.Context, int32)                     {}
-func (*testReplica) FinishSteps(context.Context, model.QueueID)         {}
-func (*testReplica) ResetTimerLocked()                                  {}
-func (*testReplica) SessionContext(model.ConsumerID) context.Context    { return context.Background() }
-func (*testReplica) OwnsDelivery(model.ConsumerID, model.Instant) bool  { return true }
-func (*testReplica) Need(context.Context, engine.Feature, string) error { return nil }
+func (*testReplica) AwaitServing(context.Context) error                { return nil }
+func (*testReplica) PaceFor(context.Context, int32)                    {}
+func (*testReplica) FinishSteps(context.Context, model.QueueID)        {}
+func (*testReplica) ResetTimerLocked()                                 {}
+func (*testReplica) SessionContext(model.ConsumerID) context.Context   { return context.Background() }
+func (*testReplica) OwnsDelivery(model.ConsumerID, model.Instant) bool { return true }
 
 func (*testReplica) UnlessDiskFull(ctx context.Context, wait func(context.Context) error) error {
 	return wait(ctx)

@@ -19,13 +19,10 @@ import (
 type UnackedJournal struct {
 	Opened       model.OpenedJournal
 	DurableQueue bool           // see machine.Queue.RunsDurableJobs
-	Position     model.Position // of the message; zero from a node of an earlier release
+	Position     model.Position // of the message
 }
 
 func (c *Consumer) OpenJournal(ctx context.Context, t backend.Ticket) (model.OpenedJournal, error) {
-	if err := c.cluster.Need(ctx, engine.FeatureDurable, "durable.Handler"); err != nil {
-		return model.OpenedJournal{}, err
-	}
 	from := c.side(t.Overlay)
 	j, err := from.set.replica.Journal(ctx, c.queue.ID, from.id, t)
 	if err == nil && !j.DurableQueue { // only for the first durable job of a queue
@@ -38,19 +35,6 @@ func (c *Consumer) OpenJournal(ctx context.Context, t backend.Ticket) (model.Ope
 
 // Record is accepted while the disk is low, because a refusal would repeat the step's effect, and only a job that goes on frees its space.
 func (c *Consumer) Record(ctx context.Context, t backend.Ticket, w model.JournalWrite) (model.JournalEntry, error) {
-	feature, field := engine.FeatureDurable, "durable.Handler"
-	if w.Extended {
-		feature = engine.FeatureTaggedState
-		field = "this call of package durable"
-	}
-	if err := c.cluster.Need(ctx, feature, field); err != nil {
-		return model.JournalEntry{}, err
-	}
-	if w.Kind == model.EntryStep {
-		if err := c.checkValue(ctx, w.Value); err != nil {
-			return model.JournalEntry{}, err
-		}
-	}
 	from := c.side(t.Overlay)
 	var a logapi.Answer
 	var err error
@@ -81,7 +65,7 @@ func (c *Consumer) Record(ctx context.Context, t backend.Ticket, w model.Journal
 	return entry, err
 }
 
-// withShortValue replaces the handle of a value that a client of any release can take. written is the value that was to be recorded.
+// withShortValue replaces the handle of a short value with the value. written is the value that was to be recorded.
 func (c *Consumer) withShortValue(ctx context.Context, t backend.Ticket, e model.JournalEntry, written string) (model.JournalEntry, error) {
 	handle := e.Payload()
 	switch {
@@ -102,19 +86,6 @@ func (c *Consumer) JournalValue(ctx context.Context, t backend.Ticket, handle st
 // Carried returns what a result of StoredMessage takes along into another queue.
 func (c *Consumer) Carried(ctx context.Context, t backend.Ticket, m *backend.Browsed) (model.Carried, error) {
 	return c.side(t.Overlay).set.replica.Carried(ctx, m)
-}
-
-// NeedLargeValues implements the method of backend.Records.
-func NeedLargeValues(ctx context.Context, cluster Cluster) error {
-	return cluster.Need(ctx, engine.FeatureTaggedState, "a value of more than 4 KiB")
-}
-
-// checkValue returns an error if a node of the cluster could not decode a command with this value.
-func (c *Consumer) checkValue(ctx context.Context, value string) error {
-	if len(value) <= model.MaxValueBytes {
-		return nil
-	}
-	return NeedLargeValues(ctx, c.cluster)
 }
 
 // beginAnew proposes the message of a delivery with the body of w. The handler may have modified its own copy, so the log provides it.
@@ -139,8 +110,7 @@ func (c *Consumer) beginAnew(ctx context.Context, t backend.Ticket, w *model.Jou
 	})
 }
 
-// StoredMessage returns the message of a delivery as its queue has it. found is false if it has just left the queue, or if only a node of
-// an earlier release could tell.
+// StoredMessage returns the message of a delivery as its queue has it. found is false if it has just left the queue.
 func (c *Consumer) StoredMessage(ctx context.Context, t backend.Ticket) (m backend.Browsed, found bool, err error) {
 	from := c.side(t.Overlay)
 	j, err := from.set.replica.Journal(ctx, c.queue.ID, from.id, t)

@@ -41,7 +41,7 @@ func (c *Consumer) SetPrefetch(ctx context.Context, overlay bool, n, window int3
 	if pf.closed {
 		return
 	}
-	window = c.admitWindow(window)
+	c.admitWindow(window)
 	if !resend && !c.mayBeElected(n) && pf.amend(n, window) {
 		return
 	}

@@ -11,9 +11,6 @@ import (
 )
 
 func (c *Consumer) SaveProgress(ctx context.Context, t backend.Ticket, p model.Progress) error {
-	if err := c.cluster.Need(ctx, engine.FeatureWorkflows, "Delivery.SaveProgress"); err != nil {
-		return err
-	}
 	from := c.side(t.Overlay)
 	save := machine.SaveProgress{Queue: c.queue.ID, Consumer: from.id, Tag: t.Tag, Slot: t.Slot, Progress: p.Encode()}
 	a, err := from.log.Call(ctx, commandlog.DurablyEarly, save.AppendTo)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
@@ -69,10 +68,6 @@ type Cluster interface {
 
 	// OwnsDelivery reports whether a delivery with that ack deadline certainly still belongs to a consumer in the session of this node.
 	OwnsDelivery(consumer model.ConsumerID, deadline model.Instant) bool
-
-	// Need returns nil if the broker can use a feature. field names, for the error, what needs the feature. Need must not be called before
-	// this node takes calls.
-	Need(ctx context.Context, f engine.Feature, field string) error
 
 	// UnlessDiskFull is that of commandlog.Cluster.
 	UnlessDiskFull(ctx context.Context, wait func(context.Context) error) error

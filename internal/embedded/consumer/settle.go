@@ -47,11 +47,6 @@ func (c *Consumer) Check(t backend.Ticket) error {
 // Settle proposes an ack, nack, reject or release. The machine decides what follows when it applies the command. After a nack, it requeues
 // the message with a backoff, or asks the forwarder of package embedded to dead-letter it if it is over its retry limit.
 func (c *Consumer) Settle(ctx context.Context, s backend.Settlement) (accepted bool, err error) {
-	if s.Result != nil {
-		if err := c.checkValue(ctx, *s.Result); err != nil {
-			return false, err
-		}
-	}
 	var awaited *syncSettleProposal
 	if s.Sync {
 		awaited = &syncSettleProposal{ctx: ctx, outcome: make(chan error, 1)}
@@ -278,9 +273,6 @@ func (p *requeueProposal) Done(_ logapi.Answer, err error) {
 // AckAtomically calls publish, which must commit the ack of a delivery together with some messages. from is the consumer that has the
 // delivery: c, or its consumer in the overlay.
 func (c *Consumer) AckAtomically(ack *backend.AtomicAck, publish func(from *Consumer, ack model.Settle) error) error {
-	if err := c.checkValue(c.session(), ack.Result); err != nil {
-		return err
-	}
 	from := c.side(ack.Overlay)
 	err := publish(from, model.Settle{Queue: c.queue.ID, Consumer: from.id, Tag: ack.Tag, Slot: ack.Slot, Result: ack.Result})
 	if err == nil {

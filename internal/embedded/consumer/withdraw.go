@@ -73,7 +73,7 @@ func (c *Consumer) noteAbandoned(tag uint64) {
 
 func (c *Consumer) AckRemoved(t backend.Ticket, result *string) {
 	ack := model.Settle{Tag: t.Tag, Kind: model.SettleAck}
-	if result != nil && c.checkValue(c.session(), *result) == nil {
+	if result != nil {
 		ack.Result = *result
 	}
 	if c.Withdrawn(t).Removed() {

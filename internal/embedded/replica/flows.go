@@ -45,7 +45,6 @@ func flowsOf(r *Replica) *Flows { return &r.Flows }
 var (
 	callFlow         = newHostCall("flow", flowsOf, (*Flows).get)
 	callFlows        = newHostCall("flows", flowsOf, (*Flows).list)
-	callFlowRun      = newHostCall("flowRun", flowsOf, (*Flows).runNumber)
 	callCompareSteps = newHostCall("compareSteps", flowsOf, (*Flows).compareSteps)
 	callOutboxes     = newHostCall("outboxes", flowsOf, (*Flows).awaitOutboxes)
 )
@@ -200,21 +199,7 @@ func (f *Flows) list(ctx context.Context, q backend.FlowsQuery) (page backend.Fl
 	return page, f.awaitDurable(ctx)
 }
 
-// RunNumber returns the run number of the flow with an ID, or nil if there is no such flow.
-func (f *Flows) RunNumber(ctx context.Context, id string) (*int64, error) {
-	return callFlowRun.do(ctx, f, id)
-}
-
-func (f *Flows) runNumber(_ context.Context, id string) (run *int64, _ error) {
-	f.state.InQueue(model.ParkingID, func(parking *machine.Queue) {
-		if number, ok := parking.FlowRun(id); ok {
-			run = &number
-		}
-	})
-	return run, nil
-}
-
-// CompareSteps compares the steps of an addition with those that its flow has. It needs machine.RulesFlowChecks.
+// CompareSteps compares the steps of an addition with those that its flow has.
 func (f *Flows) CompareSteps(ctx context.Context, a *model.FlowAddition, fingerprints []uint64) (model.Comparison, error) {
 	return callCompareSteps.do(ctx, f, compareRequest{a, fingerprints})
 }

@@ -56,18 +56,18 @@ type unsentRequest struct {
 	Back  bool // count the events from the queue to the flows instead
 }
 
-// UnsentTo returns how many events, such as released steps, have yet to reach a queue. It needs machine.RulesDurable.
+// UnsentTo returns how many events, such as released steps, have yet to reach a queue.
 func (f *Flows) UnsentTo(ctx context.Context, queue model.QueueID) (int, error) {
 	return callUnsentTo.do(ctx, f, unsentRequest{Queue: queue})
 }
 
-// AwaitSentTo returns when the events that are now on their way to a queue have arrived. It needs machine.RulesDurable.
+// AwaitSentTo returns when the events that are now on their way to a queue have arrived.
 func (f *Flows) AwaitSentTo(ctx context.Context, queue model.QueueID) error {
 	_, err := callUnsentTo.do(ctx, f, unsentRequest{Queue: queue, Wait: true})
 	return err
 }
 
-// AwaitReported returns when the flows have the events that a queue of this replica has for them now. It needs machine.RulesDurable.
+// AwaitReported returns when the flows have the events that a queue of this replica has for them now.
 func (f *Flows) AwaitReported(ctx context.Context, queue model.QueueID) error {
 	_, err := callUnsentTo.do(ctx, f, unsentRequest{Queue: queue, Wait: true, Back: true})
 	return err
@@ -104,12 +104,12 @@ type placeRequest struct {
 	Left       model.StepPlace // unless this is the zero value, first wait until the job is elsewhere
 }
 
-// StepPlace returns where the job of a step is. It needs machine.RulesDurable.
+// StepPlace returns where the job of a step is.
 func (f *Flows) StepPlace(ctx context.Context, flow, step string) (model.StepPlace, error) {
 	return callStepPlace.do(ctx, f, placeRequest{Flow: flow, Step: step})
 }
 
-// AwaitMove returns when the job of a step has left a place, or when the replica closes. It needs machine.RulesDurable.
+// AwaitMove returns when the job of a step has left a place, or when the replica closes.
 func (f *Flows) AwaitMove(ctx context.Context, flow, step string, from model.StepPlace) error {
 	_, err := callStepPlace.do(ctx, f, placeRequest{Flow: flow, Step: step, Left: from})
 	return err

@@ -67,7 +67,6 @@ func TestHostCallsKeepTheirNames(t *testing.T) {
 	describeCall(s, callFinish)
 	describeCall(s, callFinished)
 	describeCall(s, callFlow)
-	describeCall(s, callFlowRun)
 	describeCall(s, callFlows)
 	describeCall(s, callFollows)
 	describeCall(s, callForwarded)

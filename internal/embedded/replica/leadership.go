@@ -327,17 +327,8 @@ func (l *Leadership) SetRules(rules machine.Rules) {
 	}
 }
 
-// WasLeaderOnly reports whether the replica has so far been led only by brokers that took all its calls themselves, as earlier releases
-// did. It is for clusters that are being upgraded.
-func (l *Leadership) WasLeaderOnly() bool {
-	l.state.Lock()
-	defer l.state.Unlock()
-	m := l.state.MachineLocked()
-	return !m.Shared && m.Opened()
-}
-
-// LeadForAllNodes makes a leader that has served only its own consumers open a session for all nodes. It is for clusters that are being
-// upgraded.
+// LeadForAllNodes makes a leader open a session for all nodes, unless its log has one. A node calls it when it has joined, because a leader
+// that did not know the time of the cluster may have opened none.
 func (l *Leadership) LeadForAllNodes() {
 	l.state.Lock()
 	defer l.state.Unlock()

@@ -16,8 +16,8 @@ import (
 // Setbacks remembers how far the schedules with Cron had come when the wall clock was set back. They follow the clock, since it may have
 // been ahead. If it was right, a later correction undoes the setback, and CatchUp would then repeat the runs in between.
 //
-// The machine cannot keep this, or an earlier release could not read its state. So a single process stores it beside its log, and in a
-// cluster only the leader knows it. Its loss causes only such repeats. The stored form is:
+// This is not part of the machine's state. A single process stores it beside its log, and in a cluster only the leader knows it. Its loss
+// causes only such repeats. The stored form is:
 //
 //	version   1 byte: 1
 //	setbacks  count, then offset and until of each, 8 bytes each

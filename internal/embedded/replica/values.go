@@ -87,7 +87,7 @@ var (
 
 // Carried returns what a message that was just found takes along into another queue.
 func (b *Browser) Carried(ctx context.Context, m *backend.Browsed) (model.Carried, error) {
-	if !m.HasRecord && !m.Journal.HasLargeValue() { // a host of an earlier release does not know the call
+	if !m.HasRecord && !m.Journal.HasLargeValue() { // m has it all
 		return model.Carried{Progress: m.Progress, Journal: m.Journal}, nil
 	}
 	return callCarried.do(ctx, b, peekRequest{Queue: m.QueueID, Position: m.Position})

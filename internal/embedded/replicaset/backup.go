@@ -51,9 +51,6 @@ func (m *clusterNode) Backup(ctx context.Context, w io.Writer) error {
 		return m.leaderOnly.Backup(ctx, w)
 	}
 	ctx = m.env.Guard.Shield(ctx)
-	if err := m.Need(ctx, engine.FeatureAnyNode, "Broker.Backup"); err != nil { // without it, transfers have no receipts
-		return err
-	}
 	err := errRetryBackup
 	for i := 0; i < backupAttempts && errors.Is(err, errRetryBackup); i++ {
 		err = m.backUp(ctx, w)

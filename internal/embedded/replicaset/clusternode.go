@@ -2,7 +2,6 @@ package replicaset
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,7 +20,7 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// clusterNode is the mode of a node in a cluster. It falls back on leaderOnly until the cluster has started engine.FeatureAnyNode.
+// clusterNode is the mode of a node in a cluster.
 // session.go describes the node's session, clustertime.go the cluster time, and timeofday.go the wall clocks.
 type clusterNode struct {
 	leaderOnly
@@ -103,17 +102,7 @@ func (m *clusterNode) IsNew(cmd []byte) bool {
 	return cmd != nil && machine.TimeOf(cmd) >= m.started+m.env.Clock.Skew()
 }
 
-// Lease is nonzero for a new cluster, and for an old one as soon as all its members support engine.FeatureAnyNode.
-func (m *clusterNode) Lease(number uint64, state *machine.Machine) time.Duration {
-	anyNode := m.anyNode.Load()
-	if number == replica.MetadataNumber {
-		anyNode = state.Shared || !state.Opened() || m.node.Upgraded() || slices.Contains(m.agreed(), engine.FeatureAnyNode)
-	}
-	if !anyNode {
-		return 0
-	}
-	return m.node.Lease()
-}
+func (m *clusterNode) Lease(uint64, *machine.Machine) time.Duration { return m.node.Lease() }
 
 func (m *clusterNode) Grouping() (g topology.Grouping) {
 	if !m.anyNode.Load() || !m.set.SeparateLogs {
@@ -124,11 +113,8 @@ func (m *clusterNode) Grouping() (g topology.Grouping) {
 		g.MaxGroups = perNode
 		g.PerNode = true
 	}
-	rules := m.set.First.State.Rules()
-	if rules >= machine.RulesPlacement {
-		g.Replicas, _ = m.set.replicas()
-	}
-	g.Local = m.env.FastTransient && rules >= machine.RulesResilience
+	g.Replicas, _ = m.set.replicas()
+	g.Local = m.env.FastTransient
 	for _, r := range m.set.All() {
 		load, _ := m.progress(r)
 		if _, stalled := m.set.hosts(r.Log.Number()); stalled {
@@ -164,7 +150,7 @@ func (m *clusterNode) AwaitReadyUnlessFull(ctx context.Context) error {
 	return m.UnlessDiskFull(ctx, m.AwaitReady)
 }
 
-// AwaitReady returns when this node knows whether all nodes take calls and, if so, has a session. Without a quorum it waits until ctx ends.
+// AwaitReady returns when this node has a session. Without a quorum it waits until ctx ends.
 func (m *clusterNode) AwaitReady(ctx context.Context) error {
 	for !m.ready.Load() {
 		m.mu.Lock()

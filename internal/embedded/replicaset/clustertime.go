@@ -158,8 +158,8 @@ func (m *clusterNode) BeforeLead(number uint64, state *machine.Machine) (wait fu
 // findTime sets the time of a node that is elected leader of the metadata group right after its start. It returns false if the broker
 // closes.
 //
-// If another node is running, the time comes from the ticks that this node has seen, or from that node's report. Earlier releases send no
-// report, and then the time in the log has to suffice. If all nodes were down, the time comes from the wall clocks. findTime assumes that
+// If another node is running, the time comes from the ticks that this node has seen, or from that node's report. Without a report, the
+// time in the log has to suffice. If all nodes were down, the time comes from the wall clocks. findTime assumes that
 // case once the given sessions have ended or have been silent for too long, and at once if the wall clocks are close to the time in the
 // log. While no majority of the clocks agrees, it waits for further nodes, and in the end takes a time that a majority has reached.
 func (m *clusterNode) findTime(sessions []uint32) bool {

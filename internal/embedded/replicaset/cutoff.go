@@ -118,7 +118,7 @@ func (c *cutOffs) ledGroups() []*replica.Replica {
 	return slices.DeleteFunc(set.All(), func(r *replica.Replica) bool { return r == set.First || r.Log.InMemory() || !r.Leader.Elected() })
 }
 
-// consumersOf returns the consumers of a session for one command. It returns none while the cluster lacks engine.FeatureResilience.
+// consumersOf returns the consumers of a session for one command. It returns none while the group has yet to get its rules.
 func consumersOf(r *replica.Replica, session uint32) (ids []model.ConsumerID) {
 	r.State.Look(func(state *machine.Machine) {
 		if state.KnowsCutOffs() {

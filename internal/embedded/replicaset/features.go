@@ -14,6 +14,8 @@ import (
 // A cluster starts a feature by a command in the metadata group, which that group's leader proposes once the engine says that all members
 // support it. The leaders of the other groups follow the metadata group, and do not ask the members. So a feature stays on while members
 // are down, and is on in groups that are created later.
+//
+// machine.RulesBaseline needs no agreement, or a cluster with a dead member would never serve. The engine refuses nodes that lack it.
 
 func (m *clusterNode) SetRules(r *replica.Replica) {
 	isNew := false
@@ -26,14 +28,16 @@ func (m *clusterNode) SetRules(r *replica.Replica) {
 
 // raiseRules proposes newer rules for a replica that is led here, if the cluster allows them.
 func (m *clusterNode) raiseRules(r *replica.Replica) {
-	switch have := r.State.Rules(); {
-	case have == machine.RulesLatest:
-	case r != m.set.First:
-		m.leaderOnly.SetRules(r)
-	default:
-		if want := machine.RulesOf(m.agreed()); want > have {
-			r.Leader.SetRules(want)
-		}
+	have := r.State.Rules()
+	if have == machine.RulesLatest {
+		return
+	}
+	allowed := m.set.First.State.Rules()
+	if r == m.set.First {
+		allowed = machine.RulesOf(m.agreed())
+	}
+	if want := max(allowed, machine.RulesBaseline); want > have {
+		r.Leader.SetRules(want)
 	}
 }
 
@@ -46,8 +50,6 @@ func (m *clusterNode) Need(ctx context.Context, f engine.Feature, field string) 
 		switch {
 		case started:
 			return m.AwaitReadyUnlessFull(ctx)
-		case m.upgrader == nil && f == engine.FeatureAnyNode:
-			return engine.Invalid(field, "is refused while the cluster still needs Config.Upgraded")
 		case m.upgrader == nil:
 			return cannotStart(f, field)
 		case !current: // the feature may have started, and this node only lags

@@ -15,15 +15,10 @@ import (
 
 // This file keeps the queues that steps wait for, where the flows are in another log. See internal/machine/flowwaiters.go.
 
-// SealsFlows reports whether a deletion under a condition has to seal its queues in the log of the flows.
-func (rs *Set) SealsFlows() bool {
-	return rs.SeparateLogs && rs.First.State.Rules() >= machine.RulesDurable
-}
-
-// mayHaveSteps reports whether a queue exists, and needs such a seal.
+// mayHaveSteps reports whether a queue exists, and a deletion under a condition has to seal it in the log of the flows.
 func (rs *Set) mayHaveSteps(id model.QueueID) bool {
 	def, ok := rs.env.Routes.Load().QueueByID(id)
-	return ok && !def.Transient && rs.SealsFlows()
+	return ok && !def.Transient && rs.SeparateLogs
 }
 
 // SealFlows makes the flows refuse new steps for queues that are sealed or ending. The error matches ErrNotEmpty if steps wait for one of

@@ -136,12 +136,9 @@ func (rs *Set) lifetimeIn(ctx context.Context, r *replica.Replica, id model.Queu
 	return r.Queues.Lifetime(ctx, id)
 }
 
-// restart restarts the lifetime of a queue. It returns false, and does nothing, if the rules of the cluster lack the command for that.
-func (l *LateMessages) restart(ctx context.Context, id model.QueueID, life replica.Lifetime) (bool, error) {
-	if l.set.First.State.Rules() < machine.RulesSeals {
-		return false, nil
-	}
-	return true, l.set.Unseal(ctx, []topology.Seal{{Queue: id, Revision: life.Revision}})
+// restart restarts the lifetime of a queue.
+func (l *LateMessages) restart(ctx context.Context, id model.QueueID, life replica.Lifetime) error {
+	return l.set.Unseal(ctx, []topology.Seal{{Queue: id, Revision: life.Revision}})
 }
 
 // restartUnlessStalled is restart for callers that serve all queues. It does not wait for the Raft group of the queue if that stalls.
@@ -151,7 +148,7 @@ func (l *LateMessages) restartUnlessStalled(ctx context.Context, id model.QueueI
 	if r := l.set.Of(id); r != nil {
 		r.Log.CancelWhenStalled(ctx, cancel)
 	}
-	if _, err := l.restart(ctx, id, life); err != nil {
+	if err := l.restart(ctx, id, life); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	return nil
@@ -174,7 +171,7 @@ func (l *LateMessages) keep(ctx context.Context, id model.QueueID, life replica.
 	if due, ok := s.awaiting[id]; !ok || due > life.Until {
 		return false, nil
 	}
-	return l.restart(ctx, id, life)
+	return true, l.restart(ctx, id, life)
 }
 
 // scan finds the queues that late messages may reach. It leaves out the messages of a stalled Raft group, which are parked later if their

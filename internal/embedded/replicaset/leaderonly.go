@@ -2,7 +2,6 @@ package replicaset
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -16,8 +15,7 @@ import (
 )
 
 // leaderOnly is the mode in which only a queue's leader takes calls for it, and consumers end when the leader changes. On its own it serves
-// only third-party engines, and clusters from before engine.FeatureAnyNode until they are upgraded. The other modes embed it for its
-// defaults.
+// only the engines of tests. The other modes embed it for its defaults.
 type leaderOnly struct {
 	env *replica.Env
 	set *Set
@@ -94,18 +92,13 @@ func (*leaderOnly) awaitServing(ctx context.Context, r *replica.Replica) error {
 	return nil
 }
 
-// SetRules copies the rules of the first replica to the others. It never raises those of the first, because a node of an earlier release
-// would stop at that command.
-func (m *leaderOnly) SetRules(r *replica.Replica) {
-	if want := m.set.First.State.Rules(); r != m.set.First && want > r.State.Rules() {
-		r.Leader.SetRules(want)
+func (*leaderOnly) SetRules(r *replica.Replica) {
+	if r.State.Rules() < machine.RulesBaseline {
+		r.Leader.SetRules(machine.RulesBaseline)
 	}
 }
 
-func (m *leaderOnly) Need(_ context.Context, f engine.Feature, field string) error {
-	if f == engine.FeatureAnyNode || slices.Contains(m.set.First.Features(), f) {
-		return nil
-	}
+func (*leaderOnly) Need(_ context.Context, f engine.Feature, field string) error {
 	return cannotStart(f, field)
 }
 

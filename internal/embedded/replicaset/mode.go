@@ -25,6 +25,9 @@ type Mode interface {
 	// AwaitReadyUnlessFull is AwaitReady for a user's call. It fails if a full disk is the reason for the wait.
 	AwaitReadyUnlessFull(ctx context.Context) error
 
+	// Need waits until the cluster has started a feature, and fails if a member lacks it. field names, for the error, what needs it.
+	Need(ctx context.Context, f engine.Feature, field string) error
+
 	// start is called when the first replica is open, and stop when the broker closes.
 	start()
 	stop()

@@ -92,7 +92,7 @@ func (rs *Set) sendUpdates(t *topology.Topology) {
 // sendRules makes the log of a queue follow the rules of the metadata group before it gets a strict MaxBytes. Its leader does that too, but
 // may be late, and the earlier rules would evict messages whose bodies fit.
 func (rs *Set) sendRules(r *replica.Replica, def *model.QueueDef) {
-	if want := rs.First.State.Rules(); def.CountsBodies() && want >= machine.RulesTaggedState && want > r.State.Rules() {
+	if want := rs.First.State.Rules(); def.CountsBodies() && want > r.State.Rules() {
 		r.Leader.SetRules(want)
 	}
 }

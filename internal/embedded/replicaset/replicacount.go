@@ -45,9 +45,6 @@ func (rs *Set) CheckReplicas(ctx context.Context, q *model.Settings) error {
 	if rs.placer == nil {
 		return engine.Invalid("Queue.Replicas", "is set, but this Engine does not say how many replicas it has")
 	}
-	if err := rs.Mode.Need(ctx, engine.FeaturePlacement, "Queue.Replicas"); err != nil {
-		return err
-	}
 	have, _ := rs.env.Routes.Load().Named(q.Name)
 	switch usual, limit := rs.replicas(); {
 	case q.Replicas <= max(limit, have.Replicas):

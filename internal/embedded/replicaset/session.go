@@ -2,11 +2,9 @@ package replicaset
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
@@ -35,7 +33,7 @@ func (m *clusterNode) stop() {
 func (m *clusterNode) run() {
 	defer close(m.done)
 	defer m.receiptChecks.Wait()
-	if !m.awaitAnyNode() {
+	if !m.awaitBaseline() {
 		return
 	}
 	m.node.Share()
@@ -60,28 +58,22 @@ func (m *clusterNode) run() {
 	}
 }
 
-// awaitAnyNode returns true when all nodes take calls, and false if the broker closes. While it is certain that they do not yet, it admits
-// calls in leader-only mode.
-func (m *clusterNode) awaitAnyNode() bool {
+// awaitBaseline returns true when the metadata group is open for all nodes and follows machine.RulesBaseline, and false if the broker
+// closes.
+func (m *clusterNode) awaitBaseline() bool {
 	if f := m.set.follower; f != nil && f.CatchUp(m.env.Running) != nil {
 		return false
 	}
 	m.listening.Store(true)
-	for first, agreed := m.set.First, false; !m.anyNode.Load(); {
-		if !m.ready.Load() && first.Leader.WasLeaderOnly() {
-			m.setReady(true)
-		}
-		if !agreed && m.ready.Load() && first.Leader.Elected() {
-			agreed = slices.Contains(m.agreed(), engine.FeatureAnyNode)
-			if agreed { // a later leader sees the agreement by itself
-				first.Leader.LeadForAllNodes()
-			}
+	first := m.set.First
+	for !m.anyNode.Load() || first.State.Rules() < machine.RulesBaseline {
+		if m.anyNode.Load() && first.Leader.Elected() { // the command that preceded its session may have been dropped
+			m.raiseRules(first)
 		}
 		if !m.sleep(tickInterval) {
 			return false
 		}
 	}
-	m.setReady(false)
 	return true
 }
 

@@ -1,11 +1,8 @@
 package pool
 
 import (
-	"errors"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -39,8 +36,7 @@ const (
 	probeInterval = model.Instant(100 * time.Millisecond)
 	probeNoise    = time.Millisecond
 
-	retryProbe       = model.Instant(time.Second)
-	retryUnsupported = model.Instant(10 * time.Second) // a cluster gets the feature when its last member is upgraded
+	retryProbe = model.Instant(time.Second)
 )
 
 // median ignores a single sample that an outage has made huge. It is 0 until there are two samples.
@@ -105,20 +101,11 @@ func (l *lookahead) probe(c *credit, r *roundTrip) {
 	for _, sub := range w.subscriptions() {
 		deadline = min(deadline, sub.Consumer.AckDeadline())
 	}
-	unsupported := errors.Is(err, backend.ErrUnsupported) || errors.Is(err, engine.ErrInvalid)
-	if unsupported {
-		w.warnNoLookahead.Do(func() {
-			w.Log.Warn("WorkOptions.AutoPrefetch has no effect until the server or the cluster is upgraded",
-				"queue", c.sub.name, "err", err)
-		})
-	}
 	l.p.mu.Lock()
 	defer l.p.mu.Unlock()
 	r.probing = false
 	l.trips.maxWait = deadline / 10
 	switch {
-	case unsupported:
-		r.notBefore = now + retryUnsupported
 	case err != nil:
 		r.notBefore = now + retryProbe
 	default:

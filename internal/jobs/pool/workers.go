@@ -51,9 +51,8 @@ type Workers struct {
 	awaited  backend.Awaited // the queues of the followers that wait
 	handlers atomic.Int64    // the handler goroutines of all Works, see slots.total
 
-	warnNoLookahead sync.Once // logs only once that the server or the cluster lacks the automatic prefetch
-	adviseAhead     sync.Once // see waitMeter
-	warnedMany      logging.Once[collect.Warning]
+	adviseAhead sync.Once // see waitMeter
+	warnedMany  logging.Once[collect.Warning]
 
 	mu    sync.Mutex    // guards below; leaf lock
 	n     int           // running calls of Work, and those whose leftovers have not had their Grace

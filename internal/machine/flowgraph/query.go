@@ -80,15 +80,6 @@ func (g *Graph) Flow(id string, now model.Instant) (model.FlowStatus, bool) {
 	return s, true
 }
 
-// FlowRun returns the FlowAddition.Run of the flow that has an id, even if its retention is over. g may be nil.
-func (g *Graph) FlowRun(id string) (run int64, ok bool) {
-	if g != nil {
-		f, ok := g.find(model.KeyOf([]byte(id)))
-		return f.run, ok
-	}
-	return 0, false
-}
-
 // Flows returns a page of the flows with numbers below before, newest first. next is the value of before for the next page, or 0 at the
 // end. A before of 0 means all. g may be nil.
 func (g *Graph) Flows(before uint64, filter model.FlowFilter, now model.Instant) (page []model.FlowStatus, next uint64) {

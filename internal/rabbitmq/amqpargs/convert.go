@@ -155,7 +155,7 @@ func TypeOf(q *bourse.Queue, note *amqpnote.Note) string {
 	if typ := cmp.Or(note.Type, note.ImportedType); typ != "" || !note.Imported {
 		return typ
 	}
-	// An earlier release has imported the queue without noting its type, which shows in the defaults that it got.
+	// The note of an old import lacks the type, which shows in the defaults that the queue got.
 	switch {
 	case q.QuorumPriorities:
 		return "quorum"

@@ -100,7 +100,6 @@ type Outcome struct {
 	Created  int
 	Changes  []string // of existing queues and exchanges
 	Warnings []string
-	Deferred bool // Enforce has held a change back, and must be called again later
 }
 
 // Parse reads a file. The error is a *bourse.InvalidError that names the place. Without guest it leaves that user out. Package admin sets

@@ -11,7 +11,7 @@ import (
 // Delayed is the type of the exchanges of RabbitMQ's delayed message plugin.
 const Delayed = "x-delayed-message"
 
-// Note is stored as JSON, which later releases must read.
+// Note is stored as JSON, so its field names must not change.
 type Note struct {
 	Type    string `json:"type,omitempty"`    // of a queue, or Delayed
 	Durable *bool  `json:"durable,omitempty"` // of a queue, as it was declared

@@ -90,10 +90,8 @@ func (d *Deployment) pass(ctx context.Context, tasks []*task) (left []*task) {
 		if err != nil && t.first(err.Error()) {
 			d.log.Warn("the definitions are not applied yet; trying again", "vhost", t.host.Name, "err", err)
 		}
-		// Clients would find exchanges missing. But on a full disk, or beside a node of an earlier release, the wait could be long, and
-		// only the consumers can free space.
-		lasting := errors.Is(err, bourse.ErrDiskFull) || errors.Is(err, bourse.ErrOldMember) || errors.Is(err, bourse.ErrTooMany) ||
-			errors.Is(err, bourse.ErrInvalid)
+		// Clients would find exchanges missing. But on a full disk the wait could be long, and only the consumers can free space.
+		lasting := errors.Is(err, bourse.ErrDiskFull) || errors.Is(err, bourse.ErrTooMany) || errors.Is(err, bourse.ErrInvalid)
 		if t.declared || lasting {
 			d.listener.Admit(t.host.Name)
 			t.host.admitted.Store(true)
@@ -117,7 +115,7 @@ func (d *Deployment) work(ctx context.Context, t *task) error {
 		d.logOutcome(t, out)
 	}
 	out, err := d.listener.Enforce(ctx, t.host.Name, t.since)
-	t.enforced = err == nil && !out.Deferred
+	t.enforced = err == nil
 	if t.enforced {
 		t.host.enforced = t.definition
 	}

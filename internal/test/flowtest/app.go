@@ -178,7 +178,7 @@ func impossible(err error) bool {
 	if errors.Is(err, bourse.ErrStorage) && strings.Contains(err.Error(), "the node has failed") { // the program is about to restart
 		return false
 	}
-	return errors.Is(err, bourse.ErrInvalid) && !errors.Is(err, bourse.ErrOldMember) || errors.Is(err, bourse.ErrNotFound) ||
+	return errors.Is(err, bourse.ErrInvalid) || errors.Is(err, bourse.ErrNotFound) ||
 		errors.Is(err, bourse.ErrQueueGone) || errors.Is(err, bourse.ErrStorage) || errors.Is(err, bourse.ErrTooMany)
 }
 
