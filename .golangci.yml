@@ -57,8 +57,6 @@ linters:
         - pattern: . # any name of it
           pkg: ^math/rand(/v2)?$
           msg: randomness is a seed that a test prints, or a hash of the message id
-        - pattern: ^(bourse|boursetest|otelbourse)\.Broker\.(Stats|QueueStats|Activity|Consumers|Declarations|Queue|Exchange|DeadLetterQueues)$
-          msg: a slow server makes the result empty or outdated; a test reads it through internal/test/inspect
   exclusions:
     rules:
       - path: ^(internal/(clock|cli)|bench|examples|cmd|replicate)/.*$
@@ -70,18 +68,6 @@ linters:
       - path: ^((bench|replicate/test/internal/faults|internal/test/(sim|sample|enginetest|brokertest|flowtest))/.*|(.*/)?[^/]*_test\.go)$
         linters: [forbidigo]
         text: randomness is
-      # Tests may use what bourse has deprecated, since it must keep working. internal/test/manual keeps it out of the examples.
-      - path: (_test\.go$|(^|/)internal/test/|^replicate/test/)
-        linters: [staticcheck]
-        text: 'SA1019: .*\b(Check|Inbox|Stats|QueueStats|Activity|Consumers|Declarations|Queue|Exchange|DeadLetterQueues|Find|Finished\w*|(Default|Max)Finished|List|Max\w+Bytes) is deprecated'
-      # Elsewhere staticcheck reports these calls as deprecated.
-      - path-except: (_test\.go$|(^|/)internal/test/|^replicate/test/)
-        linters: [forbidigo]
-        text: a slow server
-      # The first asks only a broker in this process, which answers even when it is closed. The others test these methods.
-      - path: ^(internal/test/inspect/inspect|remote/contextforms_test|replicate/test/internal/cluster/truthcalls_test)\.go$
-        linters: [forbidigo]
-        text: a slow server
       # Sockets go by the real clock and the real file system, and clients spread their reconnects at random.
       - path: ^remote/
         linters: [forbidigo]

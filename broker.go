@@ -297,8 +297,14 @@ func (b *Broker) open() error {
 	return nil
 }
 
-// canQuery fails if the broker is closed or ctx has ended.
-func (b *Broker) canQuery(ctx context.Context) error { return cmp.Or(b.open(), ctx.Err()) }
+// canQuery fails if the broker is closed or ctx has ended. A broker in this process still has its last state after Close, and shows it to a
+// backend.LocalView.
+func (b *Broker) canQuery(ctx context.Context) error {
+	if _, remote := b.backend.(backend.Remote); !remote && backend.IsLocalView(ctx) {
+		return ctx.Err()
+	}
+	return cmp.Or(b.open(), ctx.Err())
+}
 
 // Health holds the results of the liveness, readiness and safe-to-stop probes. Package admin serves them over HTTP.
 type Health struct {

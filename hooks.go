@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -30,6 +31,7 @@ func init() {
 		l, _ := locator.(Locator)
 		return l.plain()
 	}
+	backend.StatusOf = func(job *backend.Tracked, names *topology.Topology) any { return statusOf(job, names) }
 	backend.RecordOf = func(j *backend.Job) any { return recordOf(j) }
 	backend.UnackedOf = func(delivery any) backend.Unacked {
 		d, _ := delivery.(*Delivery)

@@ -334,10 +334,11 @@ type StatusMemory struct {
 	// The outcomes of all queues count for at most half of Options.MemoryLimit, so that they alone never block publishers. Any excess is
 	// used in addition to the limit, and is logged. The disk needs space for two copies of the outcomes.
 	MaxBytes int64
-	// List also keeps the ID and the kind of each job that arrives, so that Finished can list the outcomes. A queued job then takes about 80
-	// more bytes, and its outcome 64 more, each plus the length of the ID and the kind.
+	// List also keeps the ID and the kind of each job that arrives, so that the HTTP API and the command "bourse finished" can list the
+	// outcomes.
 	//
-	// Deprecated: Use Queue.History, whose finished jobs Broker.Jobs lists.
+	// A queued job then takes about 80 more bytes, and its outcome 64 more, each plus the length of the ID and the kind. For Broker.Jobs,
+	// set Queue.History instead.
 	List bool
 }
 

@@ -93,7 +93,6 @@ func TestLimitsAreThoseOfTheMachine(t *testing.T) {
 		"DebounceWaiting":     {DebounceWaiting, model.DebounceWaiting},
 		"MaxCheckpointBytes":  {MaxCheckpointBytes, model.MaxCheckpointBytes},
 		"MaxListedGroups":     {MaxListedGroups, backend.MaxListedGroups},
-		"MaxFinished":         {MaxFinished, backend.MaxFinished},
 		"DefaultDeadline":     {DefaultDeadline, model.DefaultDeadline},
 		"DefaultDedupIDs":     {DefaultDedupIDs, model.DefaultDedupIDs},
 		"DefaultRetries":      {DefaultRetries, model.DefaultRetries},

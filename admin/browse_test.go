@@ -21,6 +21,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -138,9 +139,9 @@ func TestContentSurvives(t *testing.T) {
 	again, err := json.Marshal(object{"headers": read["headers"], "header_types": read["header_types"], "body_base64": read["body_base64"]})
 	require.NoError(t, err)
 	id := f.ok("POST /queues/copy/messages " + string(again)).text("message_id")
-	first, err := f.b.Find(f.ctx, "q", "m")
+	first, err := inspect.Find(f.ctx, f.b, "q", "m")
 	require.NoError(t, err)
-	second, err := f.b.Find(f.ctx, "copy", id)
+	second, err := inspect.Find(f.ctx, f.b, "copy", id)
 	require.NoError(t, err)
 	assert.Equal(t, first.Headers, second.Headers)
 	assert.Equal(t, first.Body, second.Body)

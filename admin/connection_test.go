@@ -230,8 +230,8 @@ func TestUnreachableServer(t *testing.T) {
 			require.NoError(t, err)
 			l := remotetest.NewPipes()
 			pipes.Store(l)
-			go func() { _ = srv.Serve(l) }() // ends with Shutdown
-			require.NoError(t, b.Check())    // waits for the connection
+			go func() { _ = srv.Serve(l) }()                // ends with Shutdown
+			require.NoError(t, b.CheckContext(t.Context())) // waits for the connection
 			far.clock.Advance(5 * time.Second)
 			synctest.Wait()
 			return srv

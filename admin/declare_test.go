@@ -29,7 +29,7 @@ func TestDeclareAndPublish(t *testing.T) {
 	f.fails("invalid", "replicas", strings.Replace(orders, `"replicas": 3`, `"replicas": 2`, 1))
 	f.ok(orders).has(t, `{"replicas":3}`)
 	f.ok(`PUT /bindings { "exchange": "events", "queue": "orders", "routing_key": "order.*.created" }`)
-	require.NoError(t, f.b.Check(
+	require.NoError(t, f.b.CheckContext(f.ctx,
 		bourse.Exchange{Name: "events", Kind: bourse.Topic, Alternate: "unrouted"},
 		bourse.Queue{
 			Name: "orders", Priorities: 10, MaxMessages: 1e6, TTL: time.Minute, Overflow: bourse.DeadLetterHead,
@@ -40,7 +40,7 @@ func TestDeclareAndPublish(t *testing.T) {
 	const publish = `POST /publish {"exchange": "events", "routing_key": "order.us.created", "body": "hello", "headers": {"a": 1},
 		"priority": 5, "delivery_mode": "persistent", "expiration_ms": 60000, "timeout_ms": 1500, "message_id": "9f2a", "mandatory": true}`
 	f.ok(publish).has(t, `{"acked":true,"message_id":"9f2a"}`)
-	m, err := f.b.Find(f.ctx, "orders", "9f2a")
+	m, err := inspect.Find(f.ctx, f.b, "orders", "9f2a")
 	require.NoError(t, err)
 	assert.Equal(t, bourse.Message{
 		Exchange: "events", RoutingKey: "order.us.created", Body: []byte("hello"), Headers: map[string]any{"a": int64(1)}, Priority: 5,
@@ -108,7 +108,7 @@ func TestSettingsReadBack(t *testing.T) {
 		f.ok("PUT /queues/q " + string(read.Settings))
 		f.ok("PATCH /queues/q " + string(read.Settings))
 		f.ok("PATCH /queues/q {}")
-		require.NoError(t, f.b.Check(q), "%s", read.Settings)
+		require.NoError(t, f.b.CheckContext(f.ctx, q), "%s", read.Settings)
 		stored, _ := inspect.Queue(t, f.b, "q")
 		require.Equal(t, q.Note, stored.Note)
 		f.ok("DELETE /queues/q")
@@ -120,7 +120,7 @@ func TestPatchQueue(t *testing.T) {
 	f.fails("precondition", "max_priority", `PUT /queues/q {"max_priority":9,"max_retries":3,"rate":{"deliveries":1}}`).has(t,
 		`{"error.differences":[{"field":"max_priority","have":2,"want":9},{"field":"message_ttl_ms","have":3600000,"want":null}]}`)
 	f.ok(`PATCH /queues/q {"max_length":5,"rate":null,"message_ttl_ms":null}`).has(t, `{"max_length":5,"max_retries":3}`)
-	require.NoError(t, f.b.Check(bourse.Queue{Name: "q", MaxMessages: 5, MaxRetries: 3, Priorities: 3}))
+	require.NoError(t, f.b.CheckContext(t.Context(), bourse.Queue{Name: "q", MaxMessages: 5, MaxRetries: 3, Priorities: 3}))
 	f.ok("PATCH /queues/q \uFEFF{\r\n}\r\n")
 	f.fails("precondition", "durable", `PATCH /queues/q {"durable":false}`)
 }

@@ -110,8 +110,9 @@ func (o DefinitionsOptions) Import(ctx context.Context, b *bourse.Broker, r io.R
 func ExportDefinitions(b *bourse.Broker, w io.Writer, vhost string) ([]Omission, error) {
 	all, err := availability.Declarations(context.Background(), b)
 	if _, remote := backend.PartsOf(b).Backend.(backend.Remote); !remote && errors.Is(err, bourse.ErrClosed) {
-		all = b.Declarations() //nolint:staticcheck // only this form returns the declarations of a closed broker
-	} else if err != nil {
+		all, err = b.DeclarationsContext(backend.LocalView(context.Background())) // a closed broker answers only this
+	}
+	if err != nil {
 		return nil, err
 	}
 	return WriteDefinitions(w, vhost, all...)

@@ -124,7 +124,7 @@ func TestDefinitionsFlags(t *testing.T) {
 	}
 	require.Equal(t, want, first.Declarations)
 	for _, d := range []admin.Definitions{first, again, importInto(t, b, flagsFile)} {
-		require.NoError(t, b.Check(d.Declarations...))
+		require.NoError(t, b.CheckContext(t.Context(), d.Declarations...))
 		require.Equal(t, []string{"exchange flags durable", "policy p pattern", "policy q pattern"}, notesOf(t, d))
 	}
 	f.ok("POST /definitions?amqp=true " + flagsFile)
@@ -248,7 +248,7 @@ func TestDefinitionsEditedExport(t *testing.T) {
 
 	b := declaredBroker(t)
 	importInto(t, b, strings.Replace(edited, `"max_length": 5`, `"max_length": 9`, 1))
-	require.NoError(t, b.Check(bourse.Queue{Name: "q", MaxMessages: 9, Rate: bourse.Rate{Deliveries: 1}}))
+	require.NoError(t, b.CheckContext(t.Context(), bourse.Queue{Name: "q", MaxMessages: 9, Rate: bourse.Rate{Deliveries: 1}}))
 
 	invalid := strings.Replace(export.String(), `"deliveries": 1`, `"deliveries": -1`, 1)
 	newFixture(t).fails("invalid", "rate.deliveries", "POST /definitions?dry_run=true "+invalid)

@@ -7,6 +7,8 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/apijson"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/finished"
 )
 
 // jobJSON is the JSON form of a bourse.Status. The result is a string, like a body, because a client that parsed it as JSON would round its
@@ -98,17 +100,16 @@ func (s *server) getJob(r *request) (any, error) {
 	return jobToJSON(r.job, &status), withStatusAdvice(r.name, err)
 }
 
-//nolint:staticcheck // this route serves the queues that have Status.List, for as long as that setting works
 func (s *server) listFinished(r *request) (any, error) {
 	r.single("state")
-	opts := bourse.FinishedOptions{
+	opts := finished.Options{
 		State: bourse.JobState(r.choice("state", "", "done", "dead", "cancelled")), Kind: r.single("kind"), After: r.single("after"),
-		Limit: r.number("limit", defaultLimit, 1, bourse.MaxFinished),
+		Limit: r.number("limit", finished.DefaultLimit, 1, backend.MaxFinished),
 	}
 	if r.paramErr != nil {
 		return nil, r.paramErr
 	}
-	page, err := s.b.Finished(r.ctx, r.name, opts)
+	page, err := finished.List(r.ctx, s.b, r.name, opts)
 	list := make([]*jobJSON, len(page.Jobs))
 	for i := range page.Jobs {
 		job := &page.Jobs[i]

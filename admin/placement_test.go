@@ -188,8 +188,8 @@ func TestReplicasInDefinitions(t *testing.T) {
 		notes := fmt.Sprint(f.ok(`POST /definitions {"queues":[` + strings.Join(entries, ",") + `]}`))
 		require.Contains(t, notes, "exists with the default number of replicas")
 		require.Contains(t, notes, "imported as 3")
-		require.NoError(t, f.b.Check(bourse.Queue{Name: "old"}))
-		require.NoError(t, f.b.Check(admintest.AsImported(bourse.Queue{Name: "one", Replicas: 1},
+		require.NoError(t, f.b.CheckContext(f.ctx, bourse.Queue{Name: "old"}))
+		require.NoError(t, f.b.CheckContext(f.ctx, admintest.AsImported(bourse.Queue{Name: "one", Replicas: 1},
 			bourse.Queue{Name: "even", Replicas: 3}, bourse.Queue{Name: "many"})...))
 	}
 
@@ -197,7 +197,7 @@ func TestReplicasInDefinitions(t *testing.T) {
 	require.NoError(t, f.b.Declare(f.ctx, classic))
 	other := newFixture(t)
 	other.ok("POST /definitions " + f.serve("GET /definitions").Body.String())
-	require.NoError(t, other.b.Check(classic, bourse.Queue{Name: "one", Replicas: 1, AckDeadline: bourse.MaxAckDeadline}))
+	require.NoError(t, other.b.CheckContext(f.ctx, classic, bourse.Queue{Name: "one", Replicas: 1, AckDeadline: bourse.MaxAckDeadline}))
 }
 
 // The totals of a stale queue may be zero. Their return must not look like traffic.

@@ -314,5 +314,5 @@ func TestEarlierDeclarationsAreUpgraded(t *testing.T) {
 		return q.StrictLimits && q.QuorumPriorities && x.Delayed
 	}, "the upgrade")
 	declare()
-	require.NoError(t, b.Check(changed, bourse.Exchange{Name: "x"}))
+	require.NoError(t, b.CheckContext(t.Context(), changed, bourse.Exchange{Name: "x"}))
 }

@@ -108,7 +108,7 @@ func TestVHostsAndPermissions(t *testing.T) {
 	p := s.dial().open(hello{vhost: "shop"})
 	p.declare(method{Queue: "ann.q"})
 	p.call(method{ID: frame.ExchangeDeclare, Exchange: "ann.x", Type: "direct"}, frame.ExchangeDeclareOk)
-	require.NoError(t, shop.Check(bourse.Exchange{Name: "ann.x", Transient: true}))
+	require.NoError(t, shop.CheckContext(t.Context(), bourse.Exchange{Name: "ann.x", Transient: true}))
 	require.Empty(t, inspect.Declarations(t, root))
 	for reason, ms := range map[string][]method{
 		"configure access to queue 'secret'": {

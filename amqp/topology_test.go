@@ -43,7 +43,7 @@ func TestQueueArguments(t *testing.T) {
 		c.m.Queue = c.want.Name
 		p.declare(c.m)
 		p.declare(c.m)
-		require.NoError(t, s.broker.Check(c.want))
+		require.NoError(t, s.broker.CheckContext(t.Context(), c.want))
 	}
 	for reason, args := range map[string]frame.Table{
 		"streams are not supported":    table("x-queue-type", "stream"),
@@ -85,7 +85,7 @@ func TestSettingsFromGoDoNotLockOutClients(t *testing.T) {
 	p.refused(method{ID: frame.QueueDeclare, Queue: "q", Durable: true, Table: table("x-max-priority", 2)}, preconditionFailed, "priority")
 	exchange := method{ID: frame.ExchangeDeclare, Exchange: "x", Type: "direct", Durable: true}
 	p.call(exchange, frame.ExchangeDeclareOk)
-	require.NoError(t, s.broker.Check(q, x))
+	require.NoError(t, s.broker.CheckContext(ctx, q, x))
 
 	queue := method{ID: frame.QueueDeclare, Queue: "own", Durable: true, Table: table("x-max-length", 10)}
 	exchange.Table = table("alternate-exchange", "first")
@@ -127,7 +127,7 @@ func TestDeclaringAgainKeepsSettingsAndRestartsExpiry(t *testing.T) {
 	for i := range 4 {
 		clock.Advance(40 * time.Second)
 		_, err := s.broker.CurrentStats(ctx, "q")
-		require.NoError(t, cmp.Or(err, s.broker.Check(q)))
+		require.NoError(t, cmp.Or(err, s.broker.CheckContext(ctx, q)))
 		p.declare(method{Queue: "q", Passive: i%2 == 0, Durable: true, Table: table("x-expires", 60000)})
 	}
 	clock.Advance(time.Minute)
@@ -228,7 +228,7 @@ func TestExchangesAndBindings(t *testing.T) {
 
 	p.call(method{ID: frame.ExchangeDeclare, Exchange: "hash", Type: "x-consistent-hash"}, frame.ExchangeDeclareOk)
 	p.call(method{ID: frame.QueueBind, Queue: "jobs", Exchange: "hash", RoutingKey: "7"}, frame.QueueBindOk)
-	require.NoError(t, s.broker.Check(bourse.Binding{Exchange: "hash", Queue: "jobs", Weight: 7}))
+	require.NoError(t, s.broker.CheckContext(t.Context(), bourse.Binding{Exchange: "hash", Queue: "jobs", Weight: 7}))
 
 	for _, c := range []struct {
 		m      method
@@ -293,6 +293,6 @@ func TestAutoDeleteExchangeFollowsAnExpiredQueue(t *testing.T) {
 		p.declare(method{Table: table("x-expires", 1001)})
 		p.call(method{ID: frame.QueueBind, Exchange: "x"}, frame.QueueBindOk)
 		brokertest.Elapse(1002 * time.Millisecond)
-		require.ErrorIs(t, s.broker.Check(bourse.Exchange{Name: "x"}), bourse.ErrNoExchange)
+		require.ErrorIs(t, s.broker.CheckContext(t.Context(), bourse.Exchange{Name: "x"}), bourse.ErrNoExchange)
 	})
 }

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
 )
 
@@ -100,13 +101,18 @@ func (b *Broker) browse(queue string, opts bourse.BrowseOptions) (all []*bourse.
 	return all
 }
 
-// allStats and queueStats answer even after the code under test has closed the broker, which the forms with a context refuse.
+// allStats and queueStats answer even after the code under test has closed the broker.
 func (b *Broker) allStats() bourse.Stats {
-	return b.Stats() //nolint:staticcheck // see above
+	s, err := b.StatsContext(backend.LocalView(context.Background()))
+	if err != nil {
+		b.t.Fatalf("boursetest: %v", err)
+	}
+	return s
 }
 
 func (b *Broker) queueStats(queue string) (s bourse.QueueStats, exists bool) {
-	return b.QueueStats(queue) //nolint:staticcheck // see allStats
+	s, err := b.QueueStatsContext(backend.LocalView(context.Background()), queue)
+	return s, err == nil
 }
 
 // stats returns the statistics of a queue, which must exist.

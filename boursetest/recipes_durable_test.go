@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/boursetest"
 	"github.com/boursemq/bourse/durable"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: the recipes of docs/topics/durable.md do what its text says, and days of waiting take no time. Method: as in recipes_test.go.
@@ -150,7 +151,7 @@ func TestRecipeSubscription(t *testing.T) {
 	broker.RunFor(35*month + time.Hour)
 	deployed = onMonth
 	broker.RunFor(330 * month)
-	job, err := broker.Find(ctx, "orders", "ann")
+	job, err := inspect.Find(ctx, broker, "orders", "ann")
 	require.NoError(t, err)
 	require.Equal(t, "365", string(job.Body))
 	require.NoError(t, durable.Signal(ctx, broker.Broker, "orders", "ann", "cancel", "too dear"))

@@ -375,27 +375,6 @@ func TestRecipeSnooze(t *testing.T) {
 	b.RequireEmpty()
 }
 
-func TestRecipeFinishedJobs(t *testing.T) {
-	b, log := boursetest.New(t), logs(t)
-	list := func() error {
-		if err := b.Declare(ctx, bourse.Queue{Name: "imports", Status: bourse.StatusMemory{Window: time.Hour, List: true}}); err != nil {
-			return err
-		}
-		page, err := b.Finished(ctx, "imports", bourse.FinishedOptions{State: bourse.JobDead, Limit: 50})
-		for _, job := range page.Jobs {
-			slog.Info("dead", "id", job.ID, "kind", job.Kind, "error", job.Status.Note)
-		}
-		return err
-	}
-	recipe(t, list)
-	b.Handle("imports", func(context.Context, *bourse.Delivery) error { return bourse.Reject(errors.New("empty")) }, bourse.WorkOptions{})
-	_, err := bourse.Kind[int]{Name: "csv", Queue: "imports", Defaults: bourse.Message{ID: "may"}}.Enqueue(ctx, b, 5)
-	require.NoError(t, err)
-	b.RunAll()
-	recipe(t, list)
-	require.Contains(t, log.String(), "id=may kind=csv error=empty")
-}
-
 func TestRecipeWaitForAResult(t *testing.T) {
 	b, ctx := boursetest.New(t, bourse.Queue{Name: "texts", Status: bourse.StatusMemory{Window: time.Hour}}), t.Context()
 	recipe(t, func() error {

@@ -153,7 +153,7 @@ func TestNothingIsSeenBeforeItsFsync(t *testing.T) {
 				synctest.Wait()
 				require.Equal(t, 1, brokertest.Stats(t, b, "orders").Unacked, "the job was not woken")
 				go func() { _, _ = b.Status(t.Context(), "orders", "job"); seen.Add(1) }()
-				go func() { _, _ = b.Find(t.Context(), "orders", "job"); seen.Add(1) }()
+				go func() { _, _ = inspect.Find(t.Context(), b, "orders", "job"); seen.Add(1) }()
 				synctest.Wait()
 				require.Zero(t, seen.Load())
 				disk.Resume(nil)

@@ -71,9 +71,7 @@ func await(ctx context.Context, r *durable.Run, timeout time.Duration) error {
 }
 
 func TestLimitsAreThoseOfTheModel(t *testing.T) {
-	require.Equal(t,
-		[]int{model.MaxValueBytes, model.MaxJournalEntries, model.MaxJournalBytes, model.MaxEarlySignals, model.MaxEarlySignalBytes},
-		[]int{durable.MaxValueBytes, durable.MaxEntries, durable.MaxJournalBytes, durable.MaxEarlySignals, durable.MaxEarlySignalBytes})
+	require.Equal(t, []int{model.MaxJournalEntries, model.MaxEarlySignals}, []int{durable.MaxEntries, durable.MaxEarlySignals})
 	require.Equal(t, []int{model.MaxLargeValueBytes, model.MaxLargeJournalBytes, model.MaxLargeSignalsBytes, model.MaxJobBytes},
 		[]int{durable.ValueBytesLimit, durable.JournalBytesLimit, durable.EarlySignalBytesLimit, durable.JobBytesLimit})
 }
@@ -139,7 +137,7 @@ func TestWhatNoRetryCuresIsDeadAtOnce(t *testing.T) {
 			require.NoError(t, err)
 			require.Contains(t, s.Note, c.note)
 			b.Clock.Advance(0)
-			dead, err := b.Find(t.Context(), bourse.ParkingQueue, "job")
+			dead, err := inspect.Find(t.Context(), b, bourse.ParkingQueue, "job")
 			require.NoError(t, err)
 			require.Equal(t, []any{bourse.ReasonRejected, c.calls, c.stored}, []any{s.Reason, calls, len(dead.Journal)})
 		})

@@ -52,7 +52,7 @@ func TestACancelledStepExtendsAndAcksWithAContext(t *testing.T) {
 func TestACancelledStepSucceedsBehindAnInbox(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := brokertest.Open(t, bourse.Options{}, bourse.Queue{Name: "q", Inbox: bourse.InboxMemory{Window: time.Hour}})
-		inbox, err := b.Inbox("q")
+		inbox, err := b.InboxContext(t.Context(), "q")
 		require.NoError(t, err)
 		counts := runCancelledStep(t, b, inbox.Handle(func(context.Context, *bourse.Delivery) error {
 			time.Sleep(30 * time.Second)

@@ -134,7 +134,7 @@ func TestAnInboxLetsOnEndRunAtEachEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		b := brokertest.Open(t, bourse.Options{}, bourse.Queue{Name: "q", Inbox: bourse.InboxMemory{Window: time.Hour}})
-		inbox, err := b.Inbox("q")
+		inbox, err := b.InboxContext(ctx, "q")
 		require.NoError(t, err)
 		failed, ends := false, 0
 		_, err = b.StartWork(ctx, "q", inbox.Handle(func(_ context.Context, d *bourse.Delivery) error {

@@ -21,6 +21,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
@@ -139,7 +140,7 @@ func TestDoneStepsBlockNoPublisher(t *testing.T) {
 	brokertest.Bubble(t, bourse.Options{MemoryLimit: 8 << 20}, queues, func(t *testing.T, b *bourse.Broker) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		result := bytes.Repeat([]byte("7"), bourse.MaxResultBytes)
+		result := bytes.Repeat([]byte("7"), model.MaxResultBytes)
 		_, err := b.StartWork(ctx, "q", func(_ context.Context, d *bourse.Delivery) error {
 			if d.ID == "f/1" && len(d.Deaths) == 0 {
 				return bourse.Reject(errors.New("no such address"))
@@ -168,10 +169,10 @@ func TestDoneStepsBlockNoPublisher(t *testing.T) {
 
 // Three stuck batches exceed MaxDoneBytes. Their callbacks still get all results.
 func TestStuckFlowsKeepAwaitedResults(t *testing.T) {
-	const jobs = flow.MaxDoneBytes * 2 / 5 / bourse.MaxResultBytes
+	const jobs = flow.MaxDoneBytes * 2 / 5 / model.MaxResultBytes
 	opts, queues := bourse.Options{MemoryLimit: 64 << 20}, []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Queue{Name: "calls"}}
 	brokertest.Bubble(t, opts, queues, func(t *testing.T, b *bourse.Broker) {
-		ctx, result := t.Context(), fmt.Appendf(nil, "%q", strings.Repeat("x", bourse.MaxResultBytes-2))
+		ctx, result := t.Context(), fmt.Appendf(nil, "%q", strings.Repeat("x", model.MaxResultBytes-2))
 		_, err := b.StartWork(ctx, "q", func(_ context.Context, d *bourse.Delivery) error {
 			if strings.HasSuffix(d.ID, "/1") && len(d.Deaths) == 0 {
 				return bourse.Reject(errors.New("no such address"))

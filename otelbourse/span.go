@@ -9,6 +9,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
 )
 
 // Attributes that the conventions leave to each system.
@@ -60,7 +61,8 @@ func (b *Broker) lookUp(to destination) (known, temporary bool) {
 	if to.isExchange {
 		return true, false
 	}
-	q, ok := b.Queue(to.name) //nolint:staticcheck // QueueContext would cost a span a round trip, or wait out an outage
+	parts := backend.PartsOf(b.Broker)
+	q, ok := backend.LatestTopology(parts.Backend, parts.Log).Named(to.name) // QueueContext would cost a round trip, or wait out an outage
 	return ok, q.Exclusive || q.AutoDelete || q.DeleteOnCancel || q.Expires > 0
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
 )
@@ -34,7 +35,7 @@ func (s *testServer) apiValues() []any {
 	brokertest.Send(s, s.b, "q", "job")
 	d, err := c.Get(ctx, "q")
 	require.NoError(s, err)
-	inbox, err := c.Inbox("q")
+	inbox, err := c.InboxContext(ctx, "q")
 	require.NoError(s, err)
 	brokertest.Send(s, s.b, "other", "job")
 	sub, err := c.Subscribe(ctx, "other", bourse.SubscribeOptions{Prefetch: 1, Priority: 1})
@@ -106,11 +107,11 @@ func TestEveryCallThatWaitsHasAFormWithAContext(t *testing.T) {
 	})
 }
 
-// checkForm checks that form takes a context and then the arguments of the method plain, and returns an error last.
+// checkForm checks that form takes a context and then the arguments of the method plain, if there is one, and returns an error last.
 func checkForm(t *testing.T, typ reflect.Type, plain string, form reflect.Method) {
-	m, ok := typ.MethodByName(plain)
-	require.True(t, ok, form.Name)
-	assert.Equal(t, slices.Insert(slices.Collect(m.Type.Ins()), 1, contextType), slices.Collect(form.Type.Ins()), form.Name)
+	if m, ok := typ.MethodByName(plain); ok {
+		assert.Equal(t, slices.Insert(slices.Collect(m.Type.Ins()), 1, contextType), slices.Collect(form.Type.Ins()), form.Name)
+	}
 	assert.Equal(t, errorType, form.Type.Out(form.Type.NumOut()-1), form.Name)
 }
 
@@ -155,10 +156,10 @@ func TestFormsWithAContextDoWhatTheirMethodsDo(t *testing.T) {
 			require.Equal(s, []uint64{2, 3}, []uint64{after.Acked - before.Acked, after.Failed - before.Failed})
 			require.Equal(s, before.Dead+1, after.Dead)
 			require.Equal(s, 2, after.Delayed)
-			require.Equal(s, b.Stats().Queues, must(b.StatsContext(limit)).Queues)
-			require.Equal(s, b.Activity("q"), must(b.ActivityContext(limit, "q")))
-			require.Equal(s, b.Declarations(), must(b.DeclarationsContext(limit)))
-			require.Equal(s, b.DeadLetterQueues(), must(b.DeadLetterQueuesContext(limit)))
+			require.Equal(s, inspect.Stats(s, s.b).Queues, must(b.StatsContext(limit)).Queues)
+			require.Len(s, must(b.ActivityContext(limit, "q")).Queues, 1)
+			require.Equal(s, inspect.Declarations(s, s.b), must(b.DeclarationsContext(limit)))
+			require.Equal(s, inspect.DeadLetterQueues(s, s.b), must(b.DeadLetterQueuesContext(limit)))
 			require.Equal(s, q.Inbox.Window, must(b.QueueContext(limit, "q")).Inbox.Window)
 			require.Equal(s, "x", must(b.ExchangeContext(limit, "x")).Name)
 			require.NotNil(s, must(b.InboxContext(limit, "q")))
@@ -182,25 +183,6 @@ func TestFormsWithAContextDoWhatTheirMethodsDo(t *testing.T) {
 		heal()
 		brokertest.Elapse(2 * time.Second)
 		require.EqualValues(s, 5, s.stats("q").Acked, "the ack has stayed under way")
-	})
-}
-
-func TestFormsWithoutAnErrorGiveUpOnASilentServer(t *testing.T) {
-	inBubble(t, func(s *testServer) {
-		s.opts.Lease = time.Hour
-		s.start(bourse.Queue{Name: "q"})
-		c := s.failingClient("c")
-		declared := c.Declarations()
-		require.Len(s, declared, 1)
-		s.dropReplies.Store(true)
-		require.Equal(s, 5*time.Second, takes(func() { require.Empty(s, c.Stats().Queues) }))
-		_, exists := c.QueueStats("q")
-		require.False(s, exists)
-		require.Empty(s, c.Activity("q").Queues)
-		require.Empty(s, c.Consumers("q"))
-		require.Equal(s, declared, c.Declarations())
-		s.dropReplies.Store(false)
-		s.cut(false)
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/storage"
 )
@@ -48,7 +49,7 @@ func TestAnotherBrokerGetsNothingOfTheOldOne(t *testing.T) {
 				fill(s)
 				c := s.client("c")
 				j := <-startJobs(s.T, c, "q", bourse.WorkOptions{})
-				found, err := c.Find(ctx, "q", "waiting")
+				found, err := inspect.Find(ctx, c, "q", "waiting")
 				require.NoError(s, err)
 				parsed, err := bourse.ParseLocator("q", found.Token())
 				require.NoError(s, err)
@@ -70,7 +71,7 @@ func TestAnotherBrokerGetsNothingOfTheOldOne(t *testing.T) {
 				require.Len(s, bodies(s, c, "q"), 2)
 				require.Contains(s, c.Health().BrokerChanged, "another broker")
 				require.True(s, c.Health().Ready)
-				found, err = c.Find(ctx, "q", "waiting")
+				found, err = inspect.Find(ctx, c, "q", "waiting")
 				require.NoError(s, err)
 				require.NoError(s, c.Cancel(ctx, found.Locator))
 			})
@@ -83,7 +84,7 @@ func TestABrokerKeepsItsIdentity(t *testing.T) {
 		s.start(bourse.Queue{Name: "q"})
 		c := s.client("c")
 		brokertest.Send(s, c, "q", "job")
-		found, err := c.Find(ctx, "q", firstID(s))
+		found, err := inspect.Find(ctx, c, "q", firstID(s))
 		require.NoError(s, err)
 		for _, stop := range []func(*testServer){(*testServer).stop, (*testServer).crash, (*testServer).powerCut} {
 			require.NoError(s, c.Compact(ctx))

@@ -332,7 +332,7 @@ func TestAbortAndCancelWhileTheClientIsAway(t *testing.T) {
 		s.start()
 		heal := s.cut(true)
 		require.NoError(s, s.b.Abort(ctx, "q", "aborted"))
-		found, err := s.b.Find(ctx, "q", "cancelled")
+		found, err := inspect.Find(ctx, s.b, "q", "cancelled")
 		require.NoError(s, err)
 		require.NoError(s, s.b.Cancel(ctx, found.Locator))
 		brokertest.Elapse(lease / 2)

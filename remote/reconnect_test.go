@@ -53,7 +53,6 @@ func TestAClientMayStartBeforeItsServer(t *testing.T) {
 		require.ErrorIs(s, err, context.DeadlineExceeded)
 		require.NotErrorIs(s, err, bourse.ErrUnknownOutcome, "it was never sent")
 		require.ErrorContains(s, err, "connection refused")
-		require.Empty(s, c.Stats().Queues) //nolint:forbidigo // the empty result is what is tested
 
 		confirm := c.PublishAsync(ctx, message("q", 0))
 		s.start(bourse.Queue{Name: "q"})
@@ -377,7 +376,7 @@ func TestAResentCancelHasAnUnknownOutcome(t *testing.T) {
 		c := s.client("c")
 		id, err := c.Enqueue(ctx, "q", bourse.Message{})
 		require.NoError(s, err)
-		m, err := c.Find(ctx, "q", id)
+		m, err := inspect.Find(ctx, c, "q", id)
 		require.NoError(s, err)
 		s.dropReplies.Store(true)
 		cancelled := make(chan error)

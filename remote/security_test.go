@@ -205,7 +205,6 @@ func TestPermissions(t *testing.T) {
 		"a shard": {needs{queue(remote.Consume, "shards")}, func(c *bourse.Broker, _ bourse.Locator) error {
 			return second(c.Subscribe(ctx, bourse.ShardName("shards", 1), bourse.SubscribeOptions{}))
 		}},
-		"find":     {needs{consume}, func(c *bourse.Broker, _ bourse.Locator) error { return second(c.Find(ctx, "q", "id")) }},
 		"peek":     {needs{consume}, func(c *bourse.Broker, l bourse.Locator) error { return second(c.Peek(ctx, l)) }},
 		"arrivals": {needs{consume}, func(c *bourse.Broker, _ bourse.Locator) error { return second(c.Arrivals(ctx, "q", "", 1)) }},
 		"purge":    {needs{consume}, func(c *bourse.Broker, _ bourse.Locator) error { return second(c.Purge(ctx, "q")) }},
@@ -270,7 +269,7 @@ func TestPermissions(t *testing.T) {
 				dying, err := s.b.Get(ctx, "q")
 				require.NoError(s, errors.Join(err, dying.Reject(""), s.b.Publish(ctx, bourse.Message{RoutingKey: "q", ID: "id"})))
 				brokertest.Barrier(s, s.b, nil)
-				m, err := s.b.Find(ctx, "q", "id")
+				m, err := inspect.Find(ctx, s.b, "q", "id")
 				require.NoError(s, err)
 				c := s.client("c")
 				for _, a := range call.needs {

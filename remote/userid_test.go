@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -37,7 +38,7 @@ func TestUserIDIsChecked(t *testing.T) {
 		},
 		"edit": func(s *testServer, c *bourse.Broker, m bourse.Message) error {
 			id, err := s.b.Enqueue(ctx, "q", m)
-			found, missing := s.b.Find(ctx, "q", id)
+			found, missing := inspect.Find(ctx, s.b, "q", id)
 			require.NoError(s, errors.Join(err, missing))
 			return c.Edit(ctx, found.Locator, func(m *bourse.Message) error {
 				m.Body = []byte("never said")

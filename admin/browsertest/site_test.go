@@ -130,7 +130,7 @@ func (s *site) stats(queue string) bourse.QueueStats {
 
 func (s *site) find(queue, id string) *bourse.Browsed {
 	s.t.Helper()
-	m, err := s.b.Find(s.ctx, queue, id)
+	m, err := inspect.Find(s.ctx, s.b, queue, id)
 	s.check(err)
 	return m
 }

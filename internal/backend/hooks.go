@@ -23,6 +23,7 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -36,6 +37,8 @@ var (
 	LocatorOf func(locator any) Locator
 	// RecordOf converts a job to a bourse.JobRecord.
 	RecordOf func(*Job) (record any)
+	// StatusOf converts a tracked job to a bourse.Status. names is needed only for a dead letter.
+	StatusOf func(job *Tracked, names *topology.Topology) (status any)
 	// UnackedOf identifies a *bourse.Delivery. It takes no lock and reads no clock.
 	UnackedOf func(delivery any) Unacked
 	// PartsOfDelivery returns the *pool.Unacked of a *bourse.Delivery, which this package cannot name. Call pool.UnackedOf instead.

@@ -39,7 +39,7 @@ type Completed struct{}
 // Abandon does nothing.
 func (Completed) Abandon(error) {}
 
-// MaxFinished is bourse.MaxFinished.
+// MaxFinished is the limit of a FinishedRequest.
 const MaxFinished = 1000
 
 // FinishedRequest asks for a page of outcomes.

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/durable"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -87,7 +88,7 @@ func TestLargestSignal(t *testing.T) {
 	p.with(func(b *bourse.Broker) {
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "work", Shards: 2, Status: bourse.StatusMemory{Window: time.Hour}}))
 		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "work", ID: "j"}))
-		m, err := b.Find(ctx, "work", "j")
+		m, err := inspect.Find(ctx, b, "work", "j")
 		require.NoError(t, err)
 		shard = m.Shard
 	})

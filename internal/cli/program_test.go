@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -111,20 +110,4 @@ func TestReleasedOptionsRemain(t *testing.T) {
 			require.Equal(t, value, c.flags.Lookup(name).DefValue, "%s -%s", c.name, name)
 		}
 	}
-}
-
-func TestProgramOfAnEarlierRelease(t *testing.T) {
-	p := Program{Name: "node", Commands: []Command{{Name: "serve", More: ServeHelp, Run: func(c Call) error {
-		var zone *string
-		c.FromEnvironment(func() { zone = c.Flags().String("zone", "", "") })
-		yes := c.Flags().Bool("yes", false, "")
-		_, err := c.Parse(0, 0)
-		return errors.Join(err, c.Print(fmt.Sprintln(*zone, *yes)))
-	}}}}
-	t.Setenv("BOURSE_ZONE", "west")
-	var out strings.Builder
-	require.Equal(t, exitOK, p.run(console{ctx, nil, &out, &out}, []string{"serve", "-yes"}))
-	require.Equal(t, "west true\n", out.String())
-	require.Equal(t, exitOK, p.run(console{ctx, nil, &out, &out}, []string{"help", "serve"}))
-	require.Contains(t, out.String(), "\n  -amqps HOST:PORT ")
 }

@@ -38,7 +38,7 @@ func (p *Program) Reference() (all []CommandReference) {
 func (p *Program) describe(c Command) CommandReference {
 	shared, sharedMore := c.target.help()
 	return CommandReference{
-		Name: c.Name, Usage: p.line(c), Does: c.Does, Flags: describeFlags(c.Flags), More: expandFlagLists(c.More),
+		Name: c.Name, Usage: p.line(c), Does: c.Does, Flags: describeFlags(c.Flags), More: c.More,
 		SharedFlags: describeFlags(shared), SharedMore: sharedMore,
 	}
 }

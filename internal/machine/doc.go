@@ -140,7 +140,7 @@
 //   - repairrepeats.go, repaircopies.go, repairjobs.go, skipnumbers.go: acks, duplicates, jobs and numbers behind a gap
 //   - repairlimits.go: keeping a repaired backlog from being evicted
 //   - declare.go, queueupdate.go, queueexpiry.go, schedules.go: declaring, updating and expiring queues; schedules
-//   - trees.go, invariants.go, compat.go, doc.go: constructors of B-trees; checks; names for released modules; this overview
+//   - trees.go, invariants.go, doc.go: constructors of B-trees; checks; this overview
 //
 // Features of a queue:
 //

@@ -103,7 +103,7 @@ func TestDefinitionsOfRealNodes(t *testing.T) {
 func checkRabbitFiles(t *testing.T, dir, version string) {
 	file := readFile(t, filepath.Join(dir, "rabbitmqctl.json"))
 	b, d := imported(t, file, "shop")
-	require.NoError(t, b.Check(admintest.AsImported(
+	require.NoError(t, b.CheckContext(t.Context(), admintest.AsImported(
 		bourse.Queue{Name: "billing", MaxRetries: 5, Replicas: 1, DeadLetter: bourse.DeadLetter{Exchange: "dead", RoutingKey: "billing"}},
 		bourse.Queue{Name: "mail", Priorities: 10, TTL: time.Hour, Expires: 24 * time.Hour, MaxBytes: 1e6, Overflow: bourse.DropHead},
 		bourse.Queue{Name: "session", Transient: true, AutoDelete: true, SingleActiveConsumer: true},
@@ -126,10 +126,10 @@ func checkRabbitFiles(t *testing.T, dir, version string) {
 	}
 	if version[0] == '3' {
 		listed = append(listed, "policy mirror ha-mode")
-		require.NoError(t, b.Check(admintest.AsImported(bourse.Queue{Name: "once", MaxRetries: bourse.NoRetry})...))
+		require.NoError(t, b.CheckContext(t.Context(), admintest.AsImported(bourse.Queue{Name: "once", MaxRetries: bourse.NoRetry})...))
 	} else {
 		listed = append(listed, "policy quorum-only pattern", "queues priorities")
-		require.NoError(t, b.Check(admintest.AsImported(
+		require.NoError(t, b.CheckContext(t.Context(), admintest.AsImported(
 			bourse.Queue{Name: "once", MaxRetries: bourse.NoRetry, MaxMessages: 8, Overflow: bourse.DropHead},
 			bourse.Queue{Name: "slow", Retry: bourse.Backoff{Min: time.Nanosecond, AtTail: true},
 				MaxRetries: bourse.NoLimit, AckDeadline: 2 * time.Hour})...))
@@ -155,7 +155,8 @@ func checkRabbitFiles(t *testing.T, dir, version string) {
 	require.ElementsMatch(t, inspect.Declarations(t, b), inspect.Declarations(t, other))
 	root, _ := imported(t, file, "/")
 	require.Len(t, inspect.Declarations(t, root), 1)
-	require.NoError(t, root.Check(admintest.AsImported(bourse.Queue{Name: "hello", MaxMessages: 1, Overflow: bourse.DropHead})...))
+	hello := bourse.Queue{Name: "hello", MaxMessages: 1, Overflow: bourse.DropHead}
+	require.NoError(t, root.CheckContext(t.Context(), admintest.AsImported(hello)...))
 	_, err = readHost(bytes.NewReader(file), "")
 	require.ErrorContains(t, err, `choose one of ["/" "shop"]`)
 	_, err = readHost(bytes.NewReader(file), "shpo")
@@ -304,7 +305,8 @@ func TestDefinitionsExported(t *testing.T) {
 	d, err := definitions.Import(t.Context(), b, bytes.NewReader(asRabbitReads(t, file.Bytes())), definitions.Options{AMQP: true})
 	require.NoError(t, err)
 	require.Equal(t, "shop", d.VHost)
-	require.NoError(t, b.Check(admintest.AsImported(all[0], all[1], all[6], all[7], all[8], all[9], all[11], all[13], all[23], all[24],
+	require.NoError(t, b.CheckContext(t.Context(), admintest.AsImported(all[0], all[1], all[6], all[7], all[8], all[9], all[11],
+		all[13], all[23], all[24],
 		all[25],
 		bourse.Queue{Name: "cancelled", DeleteOnCancel: true, SingleActiveConsumer: true, AllowGet: true, MaxRetries: bourse.NoLimit,
 			DeadLetter: bourse.DeadLetter{DefaultExchange: true, EmptyKey: true}},

@@ -128,7 +128,7 @@ func TestDefinitionsBindToWhatTheBrokerHas(t *testing.T) {
 		{"source":"hash","destination":"old","destination_type":"queue","routing_key":"3"},
 		{"source":"hash","destination":"fresh","destination_type":"queue","routing_key":"not a weight"},
 		{"source":"new","destination":"nowhere","destination_type":"queue"}]}`)
-	require.NoError(t, b.Check(
+	require.NoError(t, b.CheckContext(t.Context(),
 		bourse.Binding{Exchange: "new", Queue: "old", Key: "k"}, bourse.Binding{Exchange: "new", Destination: "match"},
 		bourse.Binding{Exchange: "match", Queue: "fresh", Headers: map[string]any{"a": 1}},
 		bourse.Binding{Exchange: "amq.topic", Queue: "old", Key: "#"}, bourse.Binding{Exchange: "hash", Queue: "old", Weight: 3},

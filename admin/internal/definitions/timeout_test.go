@@ -24,7 +24,7 @@ func TestImportedQueuesGetTheLongTimeout(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, opts.AMQP, slices.Contains(notesOf(t, d), "queue old consumer-timeout"))
 			retries := map[bool]int{true: bourse.NoLimit}[opts.AMQP]
-			require.NoError(t, b.Check(bourse.Queue{Name: "new", AckDeadline: 7 * 24 * time.Hour, MaxRetries: retries},
+			require.NoError(t, b.CheckContext(t.Context(), bourse.Queue{Name: "new", AckDeadline: 7 * 24 * time.Hour, MaxRetries: retries},
 				bourse.Queue{Name: "old"}, bourse.Queue{Name: "own", AckDeadline: time.Minute, MaxRetries: retries}))
 		}
 	}
@@ -38,6 +38,6 @@ func TestAnEditedExportKeepsTheTimeouts(t *testing.T) {
 	edited := strings.ReplaceAll(export.String(), `"x-message-ttl": 1000`, `"x-message-ttl": 2000`)
 	b := declaredBroker(t)
 	importInto(t, b, edited)
-	require.NoError(t, b.Check(bourse.Queue{Name: "from Go", TTL: 2 * time.Second},
+	require.NoError(t, b.CheckContext(t.Context(), bourse.Queue{Name: "from Go", TTL: 2 * time.Second},
 		bourse.Queue{Name: "declared", TTL: 2 * time.Second, AckDeadline: bourse.MaxAckDeadline}))
 }

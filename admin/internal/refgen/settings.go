@@ -40,9 +40,6 @@ func (s *source) fieldComment(path string) (string, error) {
 	if text == "" {
 		return "", fmt.Errorf("bourse.Queue.%s has no comment", path)
 	}
-	if _, notice, deprecated := strings.Cut(text, "\n\nDeprecated: "); deprecated {
-		return "Deprecated: " + notice, nil
-	}
 	first, _, _ := strings.Cut(text, "\n\n")
 	return first, nil
 }

@@ -26,14 +26,9 @@ type Source struct {
 	log    *storage.Log
 }
 
-// Open is OpenGrouped with at most so many Raft groups. Released versions of package replicate call it.
-func Open(ctx context.Context, dir string, now model.Instant, groups int) (*Source, error) {
-	return OpenGrouped(ctx, dir, now, topology.Grouping{MaxGroups: groups})
-}
-
-// OpenGrouped recovers the state in dir as a broker would at the wall-clock time now, and divides its queues among Raft groups. The caller
+// Open recovers the state in dir as a broker would at the wall-clock time now, and divides its queues among Raft groups. The caller
 // holds the lock of dir. The error matches ErrForeignDir, ErrStorage or the error of ctx.
-func OpenGrouped(ctx context.Context, dir string, now model.Instant, groups topology.Grouping) (*Source, error) {
+func Open(ctx context.Context, dir string, now model.Instant, groups topology.Grouping) (*Source, error) {
 	files := &frozenFS{FS: storage.Shadow()}
 	log, err := storage.Open(dir, storage.Options{
 		FS: files, SegmentBytes: 1 << 20, CacheBytes: -1, Commit: func([]storage.Committed, error) {},

@@ -127,7 +127,7 @@ func removeJob(t *testing.T, b *bourse.Broker, call, id string) {
 		require.NoError(t, b.Abort(ctx, "q", id))
 		return
 	}
-	m, err := b.Find(ctx, "q", id)
+	m, err := inspect.Find(ctx, b, "q", id)
 	require.NoError(t, err)
 	require.NoError(t, b.Cancel(ctx, m.Locator))
 }

@@ -198,7 +198,7 @@ func TestAutoExtendIsCheap(t *testing.T) {
 // barrierless lets other goroutines run, without adding a command to the log.
 func barrierless(t *testing.T, b *bourse.Broker) {
 	t.Helper()
-	require.NoError(t, b.Check())
+	require.NoError(t, b.CheckContext(ctx))
 	runtime.Gosched()
 }
 

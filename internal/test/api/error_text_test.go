@@ -91,7 +91,7 @@ func TestErrorsNameThePackage(t *testing.T) {
 	b := open(t, bourse.Options{}, queue)
 	send(t, b, "q", "a", "b")
 	s := consume(t, b, "q", 1)
-	inbox, err := b.Inbox("q")
+	inbox, err := b.InboxContext(ctx, "q")
 	require.NoError(t, err)
 	d := next(t, s)
 

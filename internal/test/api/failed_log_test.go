@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/finished"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/storage"
 )
@@ -47,7 +48,7 @@ func TestAFailedLogReportsNoOutcomeWithoutAnFsync(t *testing.T) {
 		require.ErrorIs(t, err, bourse.ErrStorage)
 		_, err = b.Wait(limited, "q", "job")
 		require.ErrorIs(t, err, bourse.ErrStorage)
-		_, err = b.Finished(limited, "q", bourse.FinishedOptions{})
+		_, err = finished.List(limited, b, "q", finished.Options{})
 		require.ErrorIs(t, err, bourse.ErrStorage)
 	})
 }

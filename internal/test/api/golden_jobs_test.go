@@ -69,7 +69,8 @@ func goldenJobsState(t *testing.T, from string) string {
 	defer b.Close()
 	var out strings.Builder
 	for _, queue := range []string{"early", "late"} {
-		require.NoError(t, b.Check(bourse.Queue{Name: queue, Shards: 3, MaxRetries: 2, Status: bourse.StatusMemory{Window: time.Hour}}))
+		require.NoError(t, b.CheckContext(ctx,
+			bourse.Queue{Name: queue, Shards: 3, MaxRetries: 2, Status: bourse.StatusMemory{Window: time.Hour}}))
 		for _, id := range goldenJobs {
 			s, err := b.Status(ctx, queue, id)
 			require.NoError(t, err)

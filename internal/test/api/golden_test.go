@@ -129,7 +129,7 @@ func makeGolden(t *testing.T, to string) {
 	require.NoError(t, d.Reject("to be parked"))
 	moved := func() bool { return stats(t, b, bourse.ParkingQueue).Ready == 1 && stats(t, b, "rest").Ready == 3 }
 	testenv.Until(t, moved)
-	inbox, err := b.Inbox("inbox")
+	inbox, err := b.InboxContext(ctx, "inbox")
 	require.NoError(t, err)
 	require.NoError(t, inbox.Done(ctx, mustGet(t, b, "inbox")))
 	for i := range 300 { // so that segments end, and a checkpoint is taken
@@ -232,7 +232,7 @@ func drainGolden(t *testing.T, from string) string {
 	require.NoError(t, b.Resume(ctx, "paused"))
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "dedup", ID: "in dedup"}))
 	require.Equal(t, 1, stats(t, b, "dedup").Ready, "the id is remembered")
-	inbox, err := b.Inbox("inbox")
+	inbox, err := b.InboxContext(ctx, "inbox")
 	require.NoError(t, err)
 	seen, err := inbox.Seen(ctx, mustGet(t, b, "inbox"))
 	require.NoError(t, err)

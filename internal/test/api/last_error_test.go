@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -24,7 +25,7 @@ func TestLastError(t *testing.T) {
 	shows := func(want string) {
 		t.Helper()
 		barrier(t, b, clock)
-		m, err := b.Find(ctx, "q", id)
+		m, err := inspect.Find(ctx, b, "q", id)
 		require.NoError(t, err)
 		require.Equal(t, want, m.LastError)
 		require.Equal(t, want, statusOf(t, b, id).LastError)

@@ -87,12 +87,12 @@ func TestDeclarationsAreAcceptedAgain(t *testing.T) {
 	b := brokertest.Open(t, bourse.Options{}, ds...)
 	all := inspect.Declarations(t, b)
 	require.Len(t, all, len(ds))
-	require.NoError(t, brokertest.Open(t, bourse.Options{}, all...).Check(ds...))
+	require.NoError(t, brokertest.Open(t, bourse.Options{}, all...).CheckContext(ctx, ds...))
 	all[2].(bourse.Queue).Retry.Pauses[0]++
 	all[3].(bourse.Binding).Headers["b"].([]byte)[0]++
 	all[5].(bourse.Schedule).Message.Body[0]++
 	require.NoError(t, b.Declare(ctx, inspect.Declarations(t, b)...))
-	require.NoError(t, b.Check(ds...), "the result is the caller's")
+	require.NoError(t, b.CheckContext(ctx, ds...), "the result is the caller's")
 	assert.Equal(t, []byte{1}, inspect.Declarations(t, b)[5].(bourse.Schedule).Message.Body)
 	_, ok := inspect.Queue(t, b, "none")
 	assert.False(t, ok)

@@ -44,12 +44,12 @@ func TestShardPerQueue(t *testing.T) {
 		bourse.Queue{Name: "a", DeadLetter: bourse.DeadLetter{Exchange: "dead"}}, bourse.Queue{Name: "b"}, bourse.Queue{Name: "dlq"},
 		bourse.Binding{Exchange: "all", Queue: "a"}, bourse.Binding{Exchange: "all", Queue: "b"},
 		bourse.Binding{Exchange: "dead", Queue: "dlq"}))
-	require.NoError(t, b.Check(bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Queue{Name: "b"},
+	require.NoError(t, b.CheckContext(ctx, bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Queue{Name: "b"},
 		bourse.Binding{Exchange: "all", Queue: "b"}))
-	require.ErrorIs(t, b.Check(bourse.Queue{Name: "c"}), bourse.ErrNotFound)
-	require.ErrorIs(t, b.Check(bourse.Exchange{Name: "c"}), bourse.ErrNoExchange)
-	require.ErrorIs(t, b.Check(bourse.Queue{Name: "b", Priorities: 2}), bourse.ErrPrecondition)
-	require.ErrorIs(t, b.Check(bourse.Binding{Exchange: "all", Queue: "dlq"}), bourse.ErrNotFound)
+	require.ErrorIs(t, b.CheckContext(ctx, bourse.Queue{Name: "c"}), bourse.ErrNotFound)
+	require.ErrorIs(t, b.CheckContext(ctx, bourse.Exchange{Name: "c"}), bourse.ErrNoExchange)
+	require.ErrorIs(t, b.CheckContext(ctx, bourse.Queue{Name: "b", Priorities: 2}), bourse.ErrPrecondition)
+	require.ErrorIs(t, b.CheckContext(ctx, bourse.Binding{Exchange: "all", Queue: "dlq"}), bourse.ErrNotFound)
 	const n = 200
 	for i := range n {
 		require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "all", Body: fmt.Appendf(nil, "m%d", i)}))
@@ -330,7 +330,7 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	refuse.Store(deafness{bourse.ErrNotLeader})
 	q.AckDeadline = time.Minute
 	require.NoError(t, b.Update(ctx, q))
-	require.NoError(t, b.Check(q), "the metadata group has the change")
+	require.NoError(t, b.CheckContext(ctx, q), "the metadata group has the change")
 	require.True(t, inForce(b).Equal(settingsOf(t, declared).WithDefaults()))
 	refuse.Store(deafness{})
 	led, _ := nodeOf(b).Routes.Load().Queue("q")
@@ -342,7 +342,7 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	refuse.Store(deafness{bourse.ErrStorage})
 	q.MaxRetries = 5
 	require.ErrorIs(t, b.Update(ctx, q), bourse.ErrStorage)
-	require.NoError(t, b.Check(q))
+	require.NoError(t, b.CheckContext(ctx, q))
 	require.Equal(t, 20, inForce(b).MaxRetries)
 	image := fs.Crash(storage.CrashModes[0], func(int) int { return 0 })
 	refuse.Store(deafness{})
@@ -350,7 +350,7 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	fs = image
 	b = open()
 	follows(b, q)
-	require.NoError(t, b.Check(q))
+	require.NoError(t, b.CheckContext(ctx, q))
 	require.Zero(t, level(b), "it came when the queue had one level, and the log is replayed from there")
 
 	// A replica whose metadata lags must not revert the settings.

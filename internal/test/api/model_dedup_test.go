@@ -162,7 +162,7 @@ func (q *refQueue) seen(id string, now time.Time) bool {
 
 // done calls Inbox.Done for d, or Ack if the queue has no inbox.
 func (s *sequence) done(d held) error {
-	inbox, err := s.b.Inbox(d.consumer.q.Name)
+	inbox, err := s.b.InboxContext(ctx, d.consumer.q.Name)
 	if d.consumer.q != s.ref.queue(d.Queue) || d.consumer.q.Inbox.Window == 0 {
 		return d.AckSync(ctx)
 	}
@@ -172,7 +172,7 @@ func (s *sequence) done(d held) error {
 
 // seen compares what the inbox says of d.
 func (s *sequence) seen(d *bourse.Delivery, q *refQueue) {
-	inbox, err := s.b.Inbox(q.Name)
+	inbox, err := s.b.InboxContext(ctx, q.Name)
 	if q.Inbox.Window == 0 {
 		require.ErrorIs(s.t, err, bourse.ErrInvalid)
 		return

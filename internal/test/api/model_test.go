@@ -282,7 +282,7 @@ func (s *sequence) declare(ds ...bourse.Declaration) {
 	want := s.ref.declare(ds)
 	s.same(s.b.Declare(ctx, ds...), want, "declare %+v", ds)
 	if want == nil {
-		require.NoError(s.t, s.b.Check(ds...))
+		require.NoError(s.t, s.b.CheckContext(ctx, ds...))
 	}
 }
 

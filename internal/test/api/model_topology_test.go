@@ -412,7 +412,7 @@ func (r *reference) replay(q *refQueue, limit int, ids []string) (done bourse.Re
 // find looks for a message by its ID. Of several unacked messages with that ID, the broker may return any.
 func (s *sequence) find(q *refQueue) {
 	id := one(s.t, "id", []string{"x", "y", "z"})
-	got, err := s.b.Find(ctx, q.Name, id)
+	got, err := inspect.Find(ctx, s.b, q.Name, id)
 	all := q.browse()
 	i := slices.IndexFunc(all, func(m refSeen) bool { return m.m.ID == id })
 	if i < 0 {

@@ -124,7 +124,7 @@ func TestBatchingStoresEach(t *testing.T) {
 		}
 		id, err := b.Enqueue(ctx, "a", bourse.Message{Body: []byte("made")})
 		require.NoError(t, err)
-		found, err := b.Find(ctx, "a", id)
+		found, err := inspect.Find(ctx, b, "a", id)
 		require.NoError(t, err)
 		require.Equal(t, "made", string(found.Body))
 	})

@@ -224,7 +224,7 @@ func TestEnqueueUnknownOutcome(t *testing.T) {
 		require.ErrorIs(t, <-given, bourse.ErrUnknownOutcome)
 		disk.hold(false)
 		barrier(t, b, nil)
-		m, err := b.Find(ctx, "mail", id)
+		m, err := inspect.Find(ctx, b, "mail", id)
 		require.NoError(t, err)
 		require.Equal(t, "hello", string(m.Body))
 	})

@@ -60,7 +60,7 @@ func TestSemanticsExclusive(t *testing.T) {
 	// The owner sees no difference, and declares it again.
 	require.NoError(t, b.Declare(ctx, mine, bourse.Binding{Exchange: "e", Queue: "mine"}))
 	require.NoError(t, declares(theirs))
-	require.NoError(t, b.Check(mine))
+	require.NoError(t, b.CheckContext(ctx, mine))
 	require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "e"}))
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "theirs", Mandatory: true}))
 	d, err := b.Get(ctx, "mine")
@@ -81,7 +81,7 @@ func TestSemanticsExclusive(t *testing.T) {
 	for name, f := range map[string]func() error{
 		"declare":            func() error { return b.Declare(ctx, theirs) },
 		"declare, different": func() error { return b.Declare(ctx, bourse.Queue{Name: "theirs"}) },
-		"check":              func() error { return b.Check(theirs) },
+		"check":              func() error { return b.CheckContext(ctx, theirs) },
 		"bind":               func() error { return b.Declare(ctx, bourse.Binding{Exchange: "e", Queue: "theirs", Key: "k"}) },
 		"unbind":             func() error { return b.Delete(ctx, bourse.Binding{Exchange: "e", Queue: "theirs"}) },
 		"update":             func() error { return b.Update(ctx, bourse.Queue{Name: "theirs", Transient: true, Exclusive: true}) },
@@ -93,8 +93,8 @@ func TestSemanticsExclusive(t *testing.T) {
 		"configured groups":  func() error { _, err := b.ConfiguredGroups(ctx, "theirs", "", 1); return err },
 		"subscribe":          func() error { _, err := b.Subscribe(ctx, "theirs", bourse.SubscribeOptions{}); return err },
 		"get":                func() error { _, err := b.Get(ctx, "theirs"); return err },
-		"inbox":              func() error { _, err := b.Inbox("theirs"); return err },
-		"find":               func() error { _, err := b.Find(ctx, "theirs", "id"); return err },
+		"inbox":              func() error { _, err := b.InboxContext(ctx, "theirs"); return err },
+		"job":                func() error { _, err := b.Job(ctx, "theirs", "id"); return err },
 		"browse": func() error {
 			for _, err := range b.Browse(ctx, "theirs", bourse.BrowseOptions{}) {
 				return err
@@ -120,7 +120,7 @@ func TestSemanticsExclusive(t *testing.T) {
 		require.ErrorIs(t, f(), bourse.ErrLocked, name)
 	}
 	require.ErrorContains(t, b.Declare(ctx, theirs), `queue "theirs": locked`)
-	require.NoError(t, b.Check(mine, bourse.Queue{Name: "open", Transient: true}), "what was refused changed nothing")
+	require.NoError(t, b.CheckContext(ctx, mine, bourse.Queue{Name: "open", Transient: true}), "what was refused changed nothing")
 	s, _ := inspect.QueueStats(t, b, "theirs")
 	require.Equal(t, 2, s.Ready)
 
@@ -146,7 +146,7 @@ func TestSemanticsExclusive(t *testing.T) {
 	require.NoError(t, b.Close())
 	b = start()
 	for _, q := range []bourse.Queue{mine, theirs} {
-		require.ErrorIs(t, b.Check(q), bourse.ErrNotFound)
+		require.ErrorIs(t, b.CheckContext(ctx, q), bourse.ErrNotFound)
 		require.NoError(t, b.Declare(ctx, q))
 	}
 	require.NoError(t, b.Close())
@@ -202,7 +202,7 @@ func TestExpiryWhereMetadataIsLedElsewhere(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, machine.DeleteExpired, life.Ending)
 	require.NoError(t, nodeOf(b).On.DeleteEnding(ctx, def.ID))
-	require.NoError(t, b.Check(bourse.Queue{Name: "q", Expires: bourse.MaxDelay}))
+	require.NoError(t, b.CheckContext(ctx, bourse.Queue{Name: "q", Expires: bourse.MaxDelay}))
 	_, err = b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
 	require.ErrorIs(t, err, bourse.ErrNotFound)
 	_, err = b.Get(ctx, "q")
@@ -224,7 +224,7 @@ func TestExpiryWhereMetadataIsLedElsewhere(t *testing.T) {
 	require.NoError(t, err)
 	metadata.away.Store(false)
 	nodeOf(b).On.Leading() // as when it begins to be led here
-	for b.Check(bourse.Queue{Name: "q", Expires: bourse.MaxDelay}) == nil {
+	for b.CheckContext(ctx, bourse.Queue{Name: "q", Expires: bourse.MaxDelay}) == nil {
 		require.NoError(t, b.Declare(ctx))
 	}
 	require.Nil(t, nodeOf(b).Replicas.Of(def.ID))
@@ -274,7 +274,7 @@ func TestDeclareEndsWhatWasLeft(t *testing.T) {
 		return machine.Detach{Queue: was.ID, Consumer: consumerOf(s).Info().ID}.AppendTo(dst, at)
 	})
 	require.NoError(t, err)
-	require.NoError(t, b.Check(q), "the metadata group does not know yet")
+	require.NoError(t, b.CheckContext(ctx, q), "the metadata group does not know yet")
 	_, err = b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
 	require.ErrorIs(t, err, bourse.ErrNotFound)
 	require.NoError(t, b.Declare(ctx, q))

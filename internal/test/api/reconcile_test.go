@@ -62,7 +62,7 @@ func TestReconcileIsItsSteps(t *testing.T) {
 				require.Equal(t, told, reconcile(t, b, pruning, ds...))
 				var missing []bourse.Declaration
 				for _, c := range told {
-					switch err := steps.Check(c.Declaration); c.Kind {
+					switch err := steps.CheckContext(ctx, c.Declaration); c.Kind {
 					case bourse.ChangeCreate:
 						require.Error(t, err)
 						missing = append(missing, c.Declaration)
@@ -80,7 +80,7 @@ func TestReconcileIsItsSteps(t *testing.T) {
 					fs = fs.Crash(storage.CrashLost, func(int) int { return 0 })
 					b = open(t, bourse.Options{Engine: engine(onFS(t, fs))})
 				}
-				require.NoError(t, b.Check(ds...))
+				require.NoError(t, b.CheckContext(ctx, ds...))
 				require.Equal(t, inspect.Declarations(t, steps), inspect.Declarations(t, b))
 			}
 		})

@@ -167,7 +167,7 @@ func (c circling) round(t *rapid.T, b *bourse.Broker, clock *bourse.TestClock) (
 	way := one(t, "way", []string{"browse", "find", "get", "subscribe", "work"})
 	if way == "browse" || way == "find" {
 		if way == "find" {
-			found, err := b.Find(ctx, c.queue.Name, m.ID)
+			found, err := inspect.Find(ctx, b, c.queue.Name, m.ID)
 			require.NoError(t, err)
 			m = found
 		}

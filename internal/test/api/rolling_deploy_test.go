@@ -79,7 +79,7 @@ func TestInboxSwitchedOffAndOnAgain(t *testing.T) {
 	d := newDeploys(t)
 	newer := bourse.Queue{Name: "q", Inbox: bourse.InboxMemory{Window: time.Hour}}
 	take := func() (*bourse.Inbox, *bourse.Delivery) {
-		inbox, err := d.Inbox("q")
+		inbox, err := d.InboxContext(ctx, "q")
 		require.NoError(t, err)
 		return inbox, enqueueAndGet(t, d.Broker, "a")
 	}
@@ -126,8 +126,8 @@ func TestReconcileVersion(t *testing.T) {
 	require.NotEmpty(t, d.start(version(2), release(2)...))
 	require.Empty(t, d.start(version(1), release(1)...))
 	require.Empty(t, reconcile(t, d.Broker, bourse.ReconcileOptions{Version: 1, DryRun: true}, release(1)...))
-	require.NoError(t, d.Check(release(2)...))
-	require.ErrorIs(t, d.Check(release(1)[1]), bourse.ErrNotFound)
+	require.NoError(t, d.CheckContext(ctx, release(2)...))
+	require.ErrorIs(t, d.CheckContext(ctx, release(1)[1]), bourse.ErrNotFound)
 
 	require.Empty(t, d.start(version(5), release(2)...), "only the version is new")
 	require.Empty(t, d.start(version(4), release(4)...))

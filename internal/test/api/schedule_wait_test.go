@@ -77,7 +77,7 @@ func TestEachScheduleWaitsForItsOwnDeclaration(t *testing.T) {
 		require.NoError(t, err)
 	}
 	require.NoError(t, d.b.Declare(ctx, bourse.Queue{Name: "q"}))
-	require.NoError(t, d.b.Check(all...))
+	require.NoError(t, d.b.CheckContext(ctx, all...))
 	require.ErrorIs(t, d.b.Declare(ctx, all[0], hourly("updated", "new")), bourse.ErrPrecondition)
 	reconcile(bourse.ReconcileOptions{DryRun: true}, all...)
 	require.Empty(t, d.ran(0), "none of these calls has declared a schedule")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: check the rules for Purge, for listing, cancelling and promoting delayed messages, and for each operation on a single message in
@@ -253,14 +254,14 @@ func TestSemanticsBrowseEnds(t *testing.T) {
 
 func TestSemanticsFind(t *testing.T) {
 	s := openInAllStates(t)
-	m, err := s.Find(ctx, "q", "B")
+	m, err := inspect.Find(ctx, s, "q", "B")
 	require.NoError(t, err)
 	require.Equal(t, "b", string(m.Body))
-	_, err = s.Find(ctx, "q", "nobody")
+	_, err = inspect.Find(ctx, s, "q", "nobody")
 	require.ErrorIs(t, err, bourse.ErrNotFound)
-	_, err = s.Find(ctx, "no", "B")
+	_, err = inspect.Find(ctx, s, "no", "B")
 	require.ErrorIs(t, err, bourse.ErrNotFound)
-	m, err = s.Find(ctx, "q", s.deliveries[1].ID)
+	m, err = inspect.Find(ctx, s, "q", s.deliveries[1].ID)
 	require.NoError(t, err)
 	require.Equal(t, bourse.StateUnacked, m.State)
 }
@@ -324,7 +325,7 @@ func TestSemanticsEdit(t *testing.T) {
 	edit := func(body string, change func(m *bourse.Message) error) error {
 		return s.Edit(ctx, s.where(t, body), change)
 	}
-	before, err := s.Find(ctx, "q", "B")
+	before, err := inspect.Find(ctx, s, "q", "B")
 	require.NoError(t, err)
 	at := time.Unix(5, 0)
 	require.NoError(t, edit("b", func(m *bourse.Message) error {
@@ -333,7 +334,7 @@ func TestSemanticsEdit(t *testing.T) {
 		m.Timestamp = at
 		return nil
 	}))
-	after, err := s.Find(ctx, "q", "B")
+	after, err := inspect.Find(ctx, s, "q", "B")
 	require.NoError(t, err)
 	require.Equal(t, []any{"B2", true, at}, []any{string(after.Body), after.Headers["new"], after.Timestamp})
 	after.Message.Body = before.Body

@@ -24,7 +24,7 @@ func TestDeadLetterToAQueue(t *testing.T) {
 	b := open(t, bourse.Options{Dir: dir, Clock: clock})
 	where := func(id string) (queue string) {
 		for _, q := range inspect.Stats(t, b).Queues {
-			if m, err := b.Find(ctx, q.Name, id); err == nil {
+			if m, err := inspect.Find(ctx, b, q.Name, id); err == nil {
 				require.Empty(t, queue, "it is in two queues")
 				require.NotEmpty(t, m.Deaths, "%s in %s: %v", id, q.Name, m.State)
 				queue = q.Name

@@ -34,7 +34,7 @@ func TestDeleteLooksAtNames(t *testing.T) {
 	} {
 		require.NoError(t, b.Declare(ctx, ds...))
 		require.NoError(t, b.Delete(ctx, bad), "%+v", bad)
-		require.Error(t, b.Check(ds...), "%+v", bad)
+		require.Error(t, b.CheckContext(ctx, ds...), "%+v", bad)
 	}
 	require.NoError(t, b.Close())
 	b, err = bourse.NewBroker(ctx, bourse.Options{Dir: dir})
@@ -46,11 +46,11 @@ func TestDeleteLooksAtNames(t *testing.T) {
 func TestCheckReadsCronAsDeclareDoes(t *testing.T) {
 	s := bourse.Schedule{Name: "s", Cron: "\t0  3\t* * Sat-Sun\n", Message: bourse.Message{RoutingKey: "q"}}
 	b := open(t, bourse.Options{}, s)
-	require.NoError(t, b.Check(s))
+	require.NoError(t, b.CheckContext(ctx, s))
 	s.Cron = "0 3 * * SAT-SUN"
-	require.NoError(t, b.Check(s))
+	require.NoError(t, b.CheckContext(ctx, s))
 	s.Cron = "0 4 * * SAT-SUN"
-	require.ErrorIs(t, b.Check(s), bourse.ErrPrecondition)
+	require.ErrorIs(t, b.CheckContext(ctx, s), bourse.ErrPrecondition)
 }
 
 // Declarations beyond a limit do not reach the log, and neither do duplicates within a call.
@@ -105,13 +105,13 @@ func TestLongDeclareAndDeleteAreDrafted(t *testing.T) {
 		ds = append(ds, bourse.Binding{Exchange: "x", Queue: "q", Key: fmt.Sprint("a.", i)})
 	}
 	require.ErrorIs(t, b.Declare(ctx, ds[1:]...), bourse.ErrNoExchange)
-	require.ErrorIs(t, b.Check(ds[1]), bourse.ErrNotFound)
+	require.ErrorIs(t, b.CheckContext(ctx, ds[1]), bourse.ErrNotFound)
 	for _, gone := range [][]bourse.Declaration{ds[:1], ds[1:2], ds[2:]} {
 		require.NoError(t, b.Declare(ctx, ds...))
-		require.NoError(t, b.Check(ds...))
+		require.NoError(t, b.CheckContext(ctx, ds...))
 		require.ErrorIs(t, b.DeleteIf(ctx, bourse.DeleteOnly{IfUnused: true}, ds[0]), bourse.ErrInUse)
 		require.NoError(t, b.Delete(ctx, gone...))
-		require.Error(t, b.Check(ds[1000]))
+		require.Error(t, b.CheckContext(ctx, ds[1000]))
 	}
 	require.Zero(t, undrafted(b))
 }

@@ -16,7 +16,7 @@ import (
 )
 
 func inboxOf(t require.TestingT, b *bourse.Broker, queue string) *bourse.Inbox {
-	inbox, err := b.Inbox(queue)
+	inbox, err := b.InboxContext(ctx, queue)
 	require.NoError(t, err)
 	return inbox
 }

@@ -68,7 +68,7 @@ func TestSemanticsExpires(t *testing.T) {
 		{"binding", func(t *testing.T, b *bourse.Broker, _ bourse.Queue) {
 			require.NoError(t, b.Declare(ctx, bourse.Binding{Exchange: "e", Queue: "q", Key: "k"}))
 		}, lease},
-		{"check", func(t *testing.T, b *bourse.Broker, def bourse.Queue) { require.NoError(t, b.Check(def)) }, lease},
+		{"check", func(t *testing.T, b *bourse.Broker, def bourse.Queue) { require.NoError(t, b.CheckContext(ctx, def)) }, lease},
 		{"purge", func(t *testing.T, b *bourse.Broker, _ bourse.Queue) {
 			_, err := b.Purge(ctx, "q")
 			require.NoError(t, err)
@@ -154,7 +154,7 @@ func TestSemanticsExpiresAsDelete(t *testing.T) {
 			require.NoError(t, err)
 			advance(t, b, clock, time.Second)
 			ends(t, b, "q")
-			require.ErrorIs(t, b.Check(bound), bourse.ErrNotFound)
+			require.ErrorIs(t, b.CheckContext(ctx, bound), bourse.ErrNotFound)
 			require.ErrorIs(t, b.Publish(ctx, bourse.Message{Exchange: "e", Mandatory: true}), bourse.ErrUnroutable)
 			require.ErrorIs(t, d.Ack(), bourse.ErrQueueGone)
 			_, err = b.Get(ctx, "q")
@@ -323,7 +323,7 @@ func TestSemanticsAutoDelete(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, s.Close())
 		require.False(t, exists(b, "q"))
-		require.ErrorIs(t, b.Check(bound), bourse.ErrNotFound)
+		require.ErrorIs(t, b.CheckContext(ctx, bound), bourse.ErrNotFound)
 		require.ErrorIs(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Mandatory: true}), bourse.ErrUnroutable)
 		require.ErrorIs(t, d.Ack(), bourse.ErrUnknownDelivery)
 		require.ErrorIs(t, got.Ack(), bourse.ErrQueueGone)

@@ -90,7 +90,7 @@ func TestSemanticsReplay(t *testing.T) {
 		require.NoError(t, next(t, s).Reject("again"))
 	}
 	barrier(t, b, nil)
-	m, err = b.Find(ctx, "dlq", "1")
+	m, err = inspect.Find(ctx, b, "dlq", "1")
 	require.NoError(t, err)
 	require.Equal(t, []any{1, 2, "again"}, []any{len(m.Deaths), m.Deaths[0].Count, m.Deaths[0].Note})
 }

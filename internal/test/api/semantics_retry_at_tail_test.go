@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -170,7 +171,7 @@ func TestSemanticsTailKeepsItsNumber(t *testing.T) {
 			m.Body = []byte("edited")
 			return nil
 		}))
-		m, err := b.Find(ctx, "q", "x")
+		m, err := inspect.Find(ctx, b, "q", "x")
 		require.NoError(t, err)
 		require.Equal(t, "edited", string(m.Body))
 		require.EqualValues(t, 1, m.Seq)
@@ -267,7 +268,7 @@ func TestSemanticsTailKeepsItsTimes(t *testing.T) {
 	clock := newClock()
 	start := clock.Now()
 	b, _ := tailed(t, clock)
-	m, err := b.Find(ctx, "q", "x")
+	m, err := inspect.Find(ctx, b, "q", "x")
 	require.NoError(t, err)
 	require.True(t, m.EnqueuedAt.Equal(start))
 	require.True(t, m.ExpiresAt.Equal(start.Add(time.Hour)))

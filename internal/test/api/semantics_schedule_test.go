@@ -106,12 +106,12 @@ func TestSemanticsScheduleRuns(t *testing.T) {
 
 	// Declaring the schedule again changes nothing, and after Delete it no longer runs.
 	require.NoError(t, b.Declare(ctx, s))
-	require.NoError(t, b.Check(s))
+	require.NoError(t, b.CheckContext(ctx, s))
 	advance(t, b, clock, 30*time.Minute)
 	require.NoError(t, b.Declare(ctx, s))
 	require.Equal(t, st, schedule(t, b, "s"))
 	require.NoError(t, b.Delete(ctx, bourse.Schedule{Name: "s"}, bourse.Schedule{Name: "never was"}))
-	require.ErrorIs(t, b.Check(s), bourse.ErrNotFound)
+	require.ErrorIs(t, b.CheckContext(ctx, s), bourse.ErrNotFound)
 	advance(t, b, clock, 24*time.Hour)
 	require.Empty(t, fires(t, b, "one"))
 	require.Empty(t, inspect.Stats(t, b).Schedules)
@@ -452,7 +452,7 @@ func TestSemanticsUpdateSchedule(t *testing.T) {
 			require.Len(t, old, int(before.Fired))
 			require.NoError(t, b.Update(ctx, row.to))
 			require.NoError(t, b.Declare(ctx, row.to), "it is so now")
-			require.ErrorIs(t, b.Check(row.from), bourse.ErrPrecondition)
+			require.ErrorIs(t, b.CheckContext(ctx, row.from), bourse.ErrPrecondition)
 			barrier(t, b, clock)
 			after := schedule(t, b, "s")
 			require.Equal(t, []any{before.Last, before.Fired, before.Skipped}, []any{after.Last, after.Fired, after.Skipped})

@@ -107,7 +107,7 @@ func TestSemanticsUpdateKeepsEverything(t *testing.T) {
 	q.DeadLetter = bourse.DeadLetter{Exchange: "dead"}
 	require.NoError(t, b.Update(ctx, q))
 	require.NoError(t, b.Declare(ctx, q), "it is so now")
-	require.NoError(t, b.Check(q))
+	require.NoError(t, b.CheckContext(ctx, q))
 	require.ErrorIs(t, b.Declare(ctx, bourse.Queue{Name: "q"}), bourse.ErrPrecondition)
 
 	before := stats(t, b, "q")
@@ -123,7 +123,7 @@ func TestSemanticsUpdateKeepsEverything(t *testing.T) {
 			fs = crashed(fs)
 			b = open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)})
 		}
-		require.NoError(t, b.Check(q))
+		require.NoError(t, b.CheckContext(ctx, q))
 		s := stats(t, b, "q")
 		require.Equal(t, 9, s.Ready+s.Unacked)
 	}
@@ -161,7 +161,7 @@ func TestDeclareAndUpdateGivenUp(t *testing.T) {
 					given++
 					require.ErrorIs(t, declared, context.Canceled)
 					if !errors.Is(declared, bourse.ErrUnknownOutcome) {
-						require.ErrorIs(t, b.Check(q), bourse.ErrNotFound)
+						require.ErrorIs(t, b.CheckContext(ctx, q), bourse.ErrNotFound)
 					}
 				}
 				require.NoError(t, b.Declare(ctx, q))
@@ -170,7 +170,7 @@ func TestDeclareAndUpdateGivenUp(t *testing.T) {
 					given++
 					require.ErrorIs(t, updated, context.Canceled)
 					if !errors.Is(updated, bourse.ErrUnknownOutcome) {
-						require.NoError(t, b.Check(q))
+						require.NoError(t, b.CheckContext(ctx, q))
 					}
 				}
 				if declared == nil && updated == nil {

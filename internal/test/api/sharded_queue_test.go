@@ -142,7 +142,7 @@ func TestShardsByOneName(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, arrived.Messages)
 
-	inbox, err := b.Inbox("q")
+	inbox, err := b.InboxContext(ctx, "q")
 	require.NoError(t, err)
 	for _, id := range slices.Concat(ids[10:], ids[:10]) { // Get takes them as from one queue
 		d := mustGet(t, b, "q")

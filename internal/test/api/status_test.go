@@ -17,6 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
@@ -162,7 +163,7 @@ func TestAbortBesideCancel(t *testing.T) {
 		require.NoError(t, err)
 	}
 	running := <-began
-	m, err := b.Find(ctx, "q", "running")
+	m, err := inspect.Find(ctx, b, "q", "running")
 	require.NoError(t, err)
 	require.NoError(t, b.Cancel(ctx, m.Locator))
 	require.NoError(t, b.Abort(ctx, "q", "prefetched"))
@@ -216,7 +217,7 @@ func TestResultsLetAFullDiskDrain(t *testing.T) {
 	q := tracking
 	q.Status.MaxBytes = 2 << 20
 	b := open(t, bourse.Options{Engine: e}, q)
-	result := make([]byte, bourse.MaxResultBytes)
+	result := make([]byte, model.MaxResultBytes)
 	batch := slices.Repeat([]bourse.Message{{RoutingKey: "q", Body: result[:1000]}}, 50)
 	work := func(n int) {
 		for range n {

@@ -193,8 +193,8 @@ func TestTransientIsGone(t *testing.T) {
 				fs = crashed(fs)
 			}
 			b = open(t, bourse.Options{Engine: onFS(t, fs)})
-			require.ErrorIs(t, b.Check(bourse.Queue{Name: "q", Transient: true}), bourse.ErrNotFound)
-			require.ErrorIs(t, b.Check(ds[4]), bourse.ErrNotFound)
+			require.ErrorIs(t, b.CheckContext(ctx, bourse.Queue{Name: "q", Transient: true}), bourse.ErrNotFound)
+			require.ErrorIs(t, b.CheckContext(ctx, ds[4]), bourse.ErrNotFound)
 			require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "e", Body: []byte("one")}))
 			require.NoError(t, b.Declare(ctx, ds...))
 			require.Zero(t, stats(t, b, "q").Ready)
@@ -236,7 +236,7 @@ func TestTransientRefusals(t *testing.T) {
 	send(t, b, "q", "a")
 	err := b.DeleteIf(ctx, bourse.DeleteOnly{IfEmpty: true}, bourse.Queue{Name: "d"}, bourse.Queue{Name: "q"})
 	require.ErrorIs(t, err, bourse.ErrNotEmpty)
-	require.NoError(t, b.Check(bourse.Queue{Name: "d"}))
+	require.NoError(t, b.CheckContext(ctx, bourse.Queue{Name: "d"}))
 }
 
 // A change of a transient queue reaches it as it does any other.
@@ -382,7 +382,7 @@ func TestTransientMemoryIsUsedAgain(t *testing.T) {
 	}
 	all.Wait()
 	require.Equal(t, publishers*batches*batch, len(seen))
-	require.NoError(t, b.Check())
+	require.NoError(t, b.CheckContext(ctx))
 }
 
 // A program may have thousands of reply queues, each for one message.

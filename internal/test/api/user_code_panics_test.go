@@ -22,6 +22,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -224,14 +225,14 @@ func TestFiltersThatPanic(t *testing.T) {
 	require.Equal(t, "2", done.Failures[0].ID)
 	require.EqualError(t, done.Failures[0].Err, "bourse: ReplayOptions.Filter panicked: filter")
 
-	m, err := b.Find(ctx, "q", "3")
+	m, err := inspect.Find(ctx, b, "q", "3")
 	require.NoError(t, err)
 	err = b.Edit(ctx, m.Locator, func(m *bourse.Message) error {
 		m.Body = []byte("changed")
 		panic("change")
 	})
 	require.ErrorContains(t, err, "panicked: change")
-	m, err = b.Find(ctx, "q", "3")
+	m, err = inspect.Find(ctx, b, "q", "3")
 	require.NoError(t, err)
 	require.Empty(t, m.Body)
 	require.NoError(t, b.Close())

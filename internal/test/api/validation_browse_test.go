@@ -39,8 +39,6 @@ func browseRefusals(b *bourse.Broker, row func(name string, is error, call func(
 		}
 		return nil
 	})
-	row("find nothing", bourse.ErrNotFound, func() error { _, err := b.Find(ctx, "q", "nobody"); return err }, `"nobody"`, `"q"`)
-	row("find in no queue", bourse.ErrNotFound, func() error { _, err := b.Find(ctx, "no", "id"); return err })
 
 	ops := map[string]func(ctx context.Context, l bourse.Locator) error{
 		"cancel":       b.Cancel,

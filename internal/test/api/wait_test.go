@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/finished"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -36,10 +37,10 @@ func TestWaitHoldsAfterAPowerCut(t *testing.T) {
 
 		require.NoError(t, enqueueAndGet(t, b, "listed").Ack())
 		synctest.Wait()
-		page, err := b.Finished(ctx, "q", bourse.FinishedOptions{})
+		page, err := finished.List(ctx, b, "q", finished.Options{})
 		require.NoError(t, err)
 		require.Len(t, page.Jobs, 2)
-		page, err = afterPowerCut(t, fs).Finished(ctx, "q", bourse.FinishedOptions{})
+		page, err = finished.List(ctx, afterPowerCut(t, fs), "q", finished.Options{})
 		require.NoError(t, err)
 		require.Len(t, page.Jobs, 2)
 	})

@@ -96,9 +96,9 @@ var layout = map[string]struct {
 		"internal/route", "internal/jobhealth",
 		"internal/outbound", "storage", "internal/logapi",
 	}},
-	// These two forward to the packages that the released versions of replicate know under their former paths.
-	"internal/export": {imports: []string{"internal/offline/export"}},
-	"internal/split":  {imports: []string{"internal/offline/split"}},
+	"internal/finished": {imports: []string{
+		".", "engine", "internal/backend", "internal/errtext", "internal/model", "internal/topology",
+	}},
 
 	"internal/offline/repair": {tests: append([]string{"."}, testModules...), imports: []string{
 		"engine", "storage", "internal/model", "internal/topology", "internal/machine", "internal/errtext", "internal/wire",
@@ -193,7 +193,7 @@ var layout = map[string]struct {
 		"internal/jobhealth", "internal/jobs/identity", "internal/jobs/pool",
 	}},
 	"admin": {tests: append(testModules, "storage", "remote", "internal/topology"), imports: []string{
-		"internal/jobs/jobsearch",
+		"internal/jobs/jobsearch", "internal/finished",
 		"internal/diskhealth",
 		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/rabbitmq/amqpprop", "internal/jobs/orphan",
 		"admin/internal",
@@ -295,7 +295,7 @@ var layout = map[string]struct {
 
 	"cmd":                {below: true, imports: []string{"internal/cli"}},
 	"bench":              {below: true, imports: []string{".", "flow", "storage", "remote", "replicate", "bench"}},
-	"otelbourse":         {imports: []string{".", "internal/model", "*"}, tests: []string{"remote", "outbox"}},
+	"otelbourse":         {imports: []string{".", "internal/backend", "internal/model", "*"}, tests: []string{"remote", "outbox"}},
 	"watermillbourse":    {imports: []string{".", "*"}, tests: []string{"replicate"}},
 	"s3bucket":           {imports: []string{".", "*"}},
 	"s3bucket/cmd":       {below: true, imports: []string{"internal/cli", "s3bucket"}, tests: []string{".", "remote", "*"}},

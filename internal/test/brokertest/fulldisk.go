@@ -61,13 +61,13 @@ func StartOnFullDisk(ctx context.Context, t *testing.T, b *bourse.Broker) {
 	require.Equal(t, []bourse.Change{{Kind: bourse.ChangeCreate, Declaration: replies}}, changes)
 	replies.Name = "more replies"
 	require.NoError(t, b.Declare(ctx, append(Program(), replies)...))
-	require.NoError(t, b.Check(replies))
+	require.NoError(t, b.CheckContext(ctx, replies))
 
 	_, err = reconcile(4, slices.Replace(Program(), 1, 2, bourse.Declaration(changed))...)
 	require.ErrorIs(t, err, bourse.ErrDiskFull)
 	require.ErrorIs(t, b.Update(ctx, changed), bourse.ErrDiskFull)
 	require.ErrorIs(t, b.Declare(ctx, append(Program(), bourse.Queue{Name: "new"})...), bourse.ErrDiskFull)
-	require.NoError(t, b.Check(Program()...))
+	require.NoError(t, b.CheckContext(ctx, Program()...))
 
 	require.NoError(t, b.PauseGroup(ctx, "q", "tenant"))
 	require.NoError(t, b.SetGroupLimits(ctx, "q", "tenant", tenantLimits))

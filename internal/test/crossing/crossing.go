@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Move takes the data of b to another broker, and returns that.
@@ -121,7 +122,7 @@ func (x *trip) get(queue string) *bourse.Delivery {
 
 func (x *trip) find(id string) bourse.Locator {
 	x.Helper()
-	m, err := x.b.Find(x.ctx, x.queue.Name, id)
+	m, err := inspect.Find(x.ctx, x.b, x.queue.Name, id)
 	x.ok(err)
 	return m.Locator
 }

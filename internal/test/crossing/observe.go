@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/finished"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -144,9 +145,9 @@ func (x *trip) observeStatus(o observed) {
 		o.add(status, nameOf(m.ID), s.State, err)
 	}
 	x.settleReady((*bourse.Delivery).Ack)
-	finished, err := x.b.Finished(x.ctx, x.queue.Name, bourse.FinishedOptions{})
+	listed, err := finished.List(x.ctx, x.b, x.queue.Name, finished.Options{})
 	x.ok(err)
-	for _, j := range finished.Jobs {
+	for _, j := range listed.Jobs {
 		o.add(status, nameOf(j.ID), j.Status.State, j.Kind)
 	}
 	kept, err := x.b.Jobs(x.ctx, bourse.JobQuery{Queues: []string{x.queue.Name}, States: []bourse.JobState{bourse.JobDone}})

@@ -113,9 +113,9 @@ func Features() []Feature {
 		}},
 		{"schedules", []bourse.Queue{{Name: "schedules"}}, func(ctx context.Context, b *bourse.Broker) error {
 			s := bourse.Schedule{Name: "changed", Cron: "@yearly", Message: bourse.Message{RoutingKey: "none"}}
-			return errors.Join(b.Declare(ctx, s), b.Update(ctx, changed(1000*time.Hour)), b.Check(changed(1000*time.Hour)))
+			return errors.Join(b.Declare(ctx, s), b.Update(ctx, changed(1000*time.Hour)), b.CheckContext(ctx, changed(1000*time.Hour)))
 		}, func(ctx context.Context, b *bourse.Broker) error {
-			return errors.Join(b.Check(changed(1000*time.Hour)), b.Update(ctx, changed(time.Second)),
+			return errors.Join(b.CheckContext(ctx, changed(1000*time.Hour)), b.Update(ctx, changed(time.Second)),
 				comes(ctx, b, "schedules", func(s bourse.QueueStats) bool { return s.Enqueued > 0 }), b.Delete(ctx, changed(time.Second)))
 		}},
 		{"bundles", []bourse.Queue{{Name: "bundles"}}, func(ctx context.Context, b *bourse.Broker) error {

@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/durable"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // durableFunc is a durable handler without arguments.
@@ -207,7 +208,7 @@ func promoteEndsSleep(c *callers) {
 
 func swallowedSuspension(c *callers) {
 	c.declare(bourse.Queue{Name: c.q, Status: forAnHour, Inbox: bourse.InboxMemory{Window: time.Hour}})
-	inbox, err := c.all[0].Inbox(c.q)
+	inbox, err := c.all[0].InboxContext(c.ctx, c.q)
 	require.NoError(c, err)
 	var runs atomic.Int32
 	results := make(chan error, 4)
@@ -274,7 +275,7 @@ func sameValueIsNoConflict(c *callers) {
 		require.NoError(c, f.signalStep(step, map[string]any{"by": "<é/", "id": int64(9007199254740993)}))
 		require.ErrorIs(c, f.signalStep(step, map[string]any{"by": "<é/", "id": int64(9007199254740992)}), durable.ErrConflict)
 	}
-	require.NoError(c, c.signal(f.id+"/held", "markup", strings.Repeat("<", durable.MaxValueBytes-2)))
+	require.NoError(c, c.signal(f.id+"/held", "markup", strings.Repeat("<", model.MaxValueBytes-2)))
 }
 
 func refusedSignals(c *callers) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -48,7 +49,7 @@ func (f *flows) awaitLetter(queue, step string) (found *bourse.Browsed) {
 	f.Helper()
 	b := f.next()
 	testenv.Until(f, func() bool {
-		found, _ = b.Find(f.ctx, queue, f.id+"/"+step)
+		found, _ = inspect.Find(f.ctx, b, queue, f.id+"/"+step)
 		return found != nil
 	}, "the dead letter of "+step)
 	return found

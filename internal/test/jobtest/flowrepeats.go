@@ -146,7 +146,7 @@ func reusedFlowIDIsAnotherFlow(c *callers) {
 	f := c.flows(bourse.Queue{
 		Inbox: bourse.InboxMemory{Window: time.Hour}, Status: bourse.StatusMemory{Window: time.Hour},
 	}, nil)
-	inbox, err := c.all[0].Inbox(c.q)
+	inbox, err := c.all[0].InboxContext(c.ctx, c.q)
 	require.NoError(c, err)
 	var ran []string
 	handle := inbox.Handle(func(_ context.Context, d *bourse.Delivery) error {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/finished"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -187,7 +188,7 @@ func stepAndJobWithSameID(c *callers) {
 	require.True(c, c.submit(c.q, bourse.Message{ID: f.id + "/a", Headers: map[string]any{bourse.KindHeader: "later"}}))
 	for _, kind := range []string{"sum", "later"} {
 		require.NoError(c, c.get(c.q).AckSync(c.ctx))
-		page, err := c.next().Finished(c.ctx, c.q, bourse.FinishedOptions{})
+		page, err := finished.List(c.ctx, c.next(), c.q, finished.Options{})
 		require.NoError(c, err)
 		require.Equal(c, kind, page.Jobs[0].Kind)
 	}

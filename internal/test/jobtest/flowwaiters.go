@@ -259,7 +259,7 @@ func lifetimesSeeSteps(c *callers) {
 	f.startWith(flow.Flow{}, flow.NewStep("a", f.inQ, 0), flow.NewStep("b", in(expiring), 0, "a"), flow.NewStep("c", in(cancelled), 0, "a"))
 	b := c.next()
 	gone := func(q bourse.Queue) func() bool {
-		return func() bool { return errors.Is(b.Check(q), bourse.ErrNotFound) }
+		return func() bool { return errors.Is(b.CheckContext(c.ctx, q), bourse.ErrNotFound) }
 	}
 	cancelConsumer := func() {
 		s, err := b.Subscribe(c.ctx, cancelled.Name, bourse.SubscribeOptions{})
@@ -272,7 +272,7 @@ func lifetimesSeeSteps(c *callers) {
 	control := bourse.Queue{Name: c.q + ".control", Expires: 3 * expiring.Expires}
 	c.declare(control)
 	testenv.Until(c, gone(control), "the expiry of a queue that no step waits for")
-	require.NoError(c, b.Check(expiring, cancelled))
+	require.NoError(c, b.CheckContext(c.ctx, expiring, cancelled))
 
 	require.NoError(c, flow.Cancel(c.ctx, b, f.id))
 	f.wait()
@@ -283,7 +283,7 @@ func lifetimesSeeSteps(c *callers) {
 
 func resultsOfAcks(c *callers) {
 	f := c.flows(bourse.Queue{Inbox: bourse.InboxMemory{Window: time.Hour}}, nil)
-	inbox, err := c.next().Inbox(c.q)
+	inbox, err := c.next().InboxContext(c.ctx, c.q)
 	require.NoError(c, err)
 	acks := []func(*bourse.Delivery) error{
 		(*bourse.Delivery).Ack,

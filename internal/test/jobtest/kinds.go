@@ -67,7 +67,7 @@ func refusedWithoutItsQueue(c *callers) {
 	require.NoError(c, batch.Errs[1])
 
 	b := c.next()
-	inbox, err := b.Inbox(c.q)
+	inbox, err := b.InboxContext(c.ctx, c.q)
 	require.NoError(c, err)
 	d, err := b.Get(c.ctx, c.q)
 	require.NoError(c, err)

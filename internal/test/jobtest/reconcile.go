@@ -42,7 +42,7 @@ func (c *callers) matches(ds []bourse.Declaration) {
 		changes, err := b.Reconcile(c.ctx, dry, ds...) // this brings the node up to date
 		require.NoError(c, err)
 		require.Empty(c, changes)
-		require.NoError(c, b.Check(ds...))
+		require.NoError(c, b.CheckContext(c.ctx, ds...))
 		n := 0
 		for _, d := range inspect.Declarations(c, b) {
 			if strings.Contains(fmt.Sprint(d), c.name+".") {
@@ -177,7 +177,7 @@ func reconcileKeepsLiveBindings(c *callers) {
 	for range c.all {
 		require.Empty(c, c.reconcile(c.pruning()))
 	}
-	require.NoError(c, owner.Check(all...))
+	require.NoError(c, owner.CheckContext(c.ctx, all...))
 	changes, err := owner.Reconcile(c.ctx, c.pruning(), queues...)
 	require.NoError(c, err)
 	require.Len(c, changes, 3)
@@ -193,7 +193,7 @@ func concurrentReconcilesAgree(c *callers) {
 		if _, err := b.Enqueue(c.ctx, c.q, bourse.Message{}); err == nil {
 			return fmt.Errorf("queue %q is not full", c.q)
 		}
-		return b.Check(newer...)
+		return b.CheckContext(c.ctx, newer...)
 	}))
 	c.matches(newer)
 }

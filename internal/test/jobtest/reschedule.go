@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/durable"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 func rescheduleBothWays(c *callers) {
@@ -17,7 +18,7 @@ func rescheduleBothWays(c *callers) {
 		queue := m.RoutingKey
 		id := c.enqueue(queue, m)
 		require.NoError(c, c.next().Reschedule(c.ctx, queue, id, tomorrow))
-		found, err := c.next().Find(c.ctx, queue, id)
+		found, err := inspect.Find(c.ctx, c.next(), queue, id)
 		require.NoError(c, err)
 		require.Equal(c, bourse.StateDelayed, found.State)
 		require.WithinDuration(c, tomorrow, found.ReadyAt, 0)

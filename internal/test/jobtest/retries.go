@@ -27,7 +27,7 @@ func (c *callers) ready(queue string, n int) {
 
 func (c *callers) find(queue, id string) *bourse.Browsed {
 	c.Helper()
-	m, err := c.next().Find(c.ctx, queue, id)
+	m, err := inspect.Find(c.ctx, c.next(), queue, id)
 	require.NoError(c, err)
 	return m
 }

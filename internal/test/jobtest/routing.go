@@ -159,11 +159,11 @@ func exchangeEndsWithLastBinding(c *callers) {
 	c.declare(outer, inner, unbound, bourse.Queue{Name: c.q}, bourse.Binding{Exchange: c.x, Destination: inner.Name},
 		bourse.Binding{Exchange: inner.Name, Queue: c.q}, second)
 	require.NoError(c, c.next().Delete(c.ctx, second, bourse.Binding{Exchange: unbound.Name, Queue: c.q}))
-	require.NoError(c, c.next().Check(outer, inner, unbound))
+	require.NoError(c, c.next().CheckContext(c.ctx, outer, inner, unbound))
 	require.NoError(c, c.next().Update(c.ctx, bourse.Queue{Name: c.q, Expires: time.Second}))
 	c.awaitExchangeGone(outer.Name)
 	c.awaitExchangeGone(inner.Name)
-	require.NoError(c, c.next().Check(unbound))
+	require.NoError(c, c.next().CheckContext(c.ctx, unbound))
 }
 
 func notesAreKeptNotCompared(c *callers) {

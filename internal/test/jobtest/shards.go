@@ -112,7 +112,7 @@ func browsesShards(c *callers) {
 
 	mark, err := c.next().Mark(c.ctx, c.q)
 	require.NoError(c, err)
-	last, err := c.next().Find(c.ctx, c.q, inShards[29])
+	last, err := inspect.Find(c.ctx, c.next(), c.q, inShards[29])
 	require.NoError(c, err)
 	require.True(c, mark.Covers(last.Locator))
 	l, err := bourse.ParseLocator(c.q, last.Token())
@@ -165,7 +165,7 @@ func keepsItsShards(c *callers) {
 	c.declare(back)
 	for _, other := range []bourse.Queue{{Name: c.q, Shards: 3, MaxRetries: 3}, {Name: c.q, MaxRetries: 3}, {Name: c.r, Shards: 2}} {
 		c.refusedField(c.next().Declare(c.ctx, other), "Shards")
-		c.refusedField(c.next().Check(other), "Shards")
+		c.refusedField(c.next().CheckContext(c.ctx, other), "Shards")
 		c.refusedField(c.next().Update(c.ctx, other), "Shards")
 		_, err := c.next().Reconcile(c.ctx, c.pruning(), other)
 		c.refusedField(err, "Shards")

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -62,7 +63,7 @@ func statusFromWaitingToDone(c *callers) {
 
 	d := c.get(c.q)
 	c.statusIs(c.q, urgent, bourse.Status{State: bourse.JobRunning, Attempt: 1})
-	result := []byte(strings.Repeat("r", bourse.MaxResultBytes))
+	result := []byte(strings.Repeat("r", model.MaxResultBytes))
 	require.ErrorIs(c, d.SetResult(make([]byte, bourse.ResultBytesLimit+1)), bourse.ErrInvalid)
 	require.NoError(c, d.SetResult(result))
 	require.NoError(c, d.AckSync(c.ctx))
@@ -102,7 +103,7 @@ func resultWithPublishAndInbox(c *callers) {
 	require.NoError(c, d.SetResult([]byte("1")))
 	require.NoError(c, d.AckAndPublish(c.ctx, bourse.Message{RoutingKey: c.q, ID: "second"}))
 	c.statusIs(c.q, first, bourse.Status{State: bourse.JobDone, Attempt: 1, Result: []byte("1")})
-	inbox, err := c.next().Inbox(c.q)
+	inbox, err := c.next().InboxContext(c.ctx, c.q)
 	require.NoError(c, err)
 	d = c.get(c.q)
 	require.NoError(c, d.SetResult([]byte("2")))

@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/finished"
 )
 
 type waited struct {
@@ -152,10 +154,10 @@ func finishedPagesAndFilters(c *callers) {
 		}
 		want[id] = fmt.Sprint(kinds[i%2].Name, state, result, shard)
 	}
-	list := func(opts bourse.FinishedOptions) map[string]string {
+	list := func(opts finished.Options) map[string]string {
 		got := map[string]string{}
 		for more := true; more; more = opts.After != "" {
-			page, err := c.next().Finished(c.ctx, c.q, opts)
+			page, err := finished.List(c.ctx, c.next(), c.q, opts)
 			require.NoError(c, err)
 			require.LessOrEqual(c, len(page.Jobs), opts.Limit)
 			for i, j := range page.Jobs {
@@ -167,21 +169,21 @@ func finishedPagesAndFilters(c *callers) {
 		}
 		return got
 	}
-	for _, limit := range []int{1, 2, 7, bourse.MaxFinished} {
-		require.Equal(c, want, list(bourse.FinishedOptions{Limit: limit}))
+	for _, limit := range []int{1, 2, 7, backend.MaxFinished} {
+		require.Equal(c, want, list(finished.Options{Limit: limit}))
 	}
-	require.Len(c, list(bourse.FinishedOptions{Limit: 2, Kind: "odd"}), 3)
-	require.Len(c, list(bourse.FinishedOptions{Limit: 2, Kind: "even", State: bourse.JobDone}), 3)
-	require.Empty(c, list(bourse.FinishedOptions{Limit: 2, State: bourse.JobDead}))
+	require.Len(c, list(finished.Options{Limit: 2, Kind: "odd"}), 3)
+	require.Len(c, list(finished.Options{Limit: 2, Kind: "even", State: bourse.JobDone}), 3)
+	require.Empty(c, list(finished.Options{Limit: 2, State: bourse.JobDead}))
 }
 
 func invalidFinishedQuery(c *callers) {
 	c.declare(bourse.Queue{Name: c.q, Status: forAnHour})
-	for field, opts := range map[string]bourse.FinishedOptions{
+	for field, opts := range map[string]finished.Options{
 		"Queue.Status.List": {}, "FinishedOptions.State": {State: bourse.JobRunning},
-		"FinishedOptions.Limit": {Limit: bourse.MaxFinished + 1}, "FinishedOptions.After": {After: "1.2.3x"},
+		"FinishedOptions.Limit": {Limit: backend.MaxFinished + 1}, "FinishedOptions.After": {After: "1.2.3x"},
 	} {
-		_, err := c.next().Finished(c.ctx, c.q, opts)
+		_, err := finished.List(c.ctx, c.next(), c.q, opts)
 		c.invalid(err, field)
 	}
 	c.invalid(c.next().Declare(c.ctx, bourse.Queue{Name: c.r, Status: bourse.StatusMemory{List: true}}), "Queue.Status.List")

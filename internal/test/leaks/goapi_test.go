@@ -15,6 +15,8 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/durable"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/finished"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -57,7 +59,7 @@ var goWays = []goWay{
 	reads("Broker.Find Broker.Peek call.peek", "body header parked", func(w *world, b *bourse.Broker) error {
 		disguised := w.locate("payroll", "ready")
 		disguised.Queue = "open"
-		return errors.Join(errOf(b.Find(w.ctx, "payroll", "ready")), errOf(b.Find(w.ctx, bourse.ParkingQueue, "dead")),
+		return errors.Join(errOf(inspect.Find(w.ctx, b, "payroll", "ready")), errOf(inspect.Find(w.ctx, b, bourse.ParkingQueue, "dead")),
 			errOf(b.Peek(w.ctx, w.locate(bourse.ParkingQueue, "dead"))), errOf(b.Peek(w.ctx, disguised)))
 	}),
 	reads("Broker.Arrivals call.arrivals", "body header error", func(w *world, b *bourse.Broker) error {
@@ -79,7 +81,7 @@ var goWays = []goWay{
 		return errors.Join(errOf(b.Job(w.ctx, "payroll", "done")), errOf(b.Job(w.ctx, "", "dead")), errOf(b.Jobs(w.ctx, bourse.JobQuery{})))
 	}),
 	reads("Broker.Finished call.finished", "result error", func(w *world, b *bourse.Broker) error {
-		return errOf(b.Finished(w.ctx, "payroll", bourse.FinishedOptions{})) //nolint:staticcheck // it still works
+		return errOf(finished.List(w.ctx, b, "payroll", finished.Options{}))
 	}),
 	reads("Broker.Status call.track", "result error progress journal signal", func(w *world, b *bourse.Broker) error {
 		return errors.Join(errOf(b.Status(w.ctx, "payroll", "done")), errOf(b.Status(w.ctx, "payroll", "retrying")),

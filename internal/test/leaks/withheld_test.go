@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -27,7 +28,7 @@ func TestAWithheldScheduleRunsWithItsStoredMessage(t *testing.T) {
 			require.Equal(w, model.Withheld, string(w.copyOf(b, s.Name).Message.Body))
 			id, err := b.RunSchedule(w.ctx, s.Name)
 			require.NoError(w, err)
-			job, err := w.host.Find(w.ctx, "payroll", id)
+			job, err := inspect.Find(w.ctx, w.host, "payroll", id)
 			require.NoError(w, err)
 			require.Equal(w, []any{s.Message.Body, s.Message.GroupID, s.Message.Priority}, []any{job.Body, job.GroupID, job.Priority})
 			require.Equal(w, s.Message.Headers["h"], job.Headers["h"])

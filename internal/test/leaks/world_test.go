@@ -20,6 +20,7 @@ import (
 	"github.com/boursemq/bourse/durable"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/storage"
@@ -213,7 +214,7 @@ func (w *world) addJobs() {
 
 // locate returns the place of a message, which a caller could guess.
 func (w *world) locate(queue, id string) bourse.Locator {
-	m, err := w.host.Find(w.ctx, queue, id)
+	m, err := inspect.Find(w.ctx, w.host, queue, id)
 	require.NoError(w, err)
 	return m.Locator
 }

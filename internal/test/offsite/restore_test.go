@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/offsite"
 	"github.com/boursemq/bourse/internal/test/buckettest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 func TestRestoreWriteAndRestoreAgain(t *testing.T) {
@@ -217,7 +218,7 @@ func TestRestoreOverwritesNothing(t *testing.T) {
 func TestOldLocatorFindsNoOtherJob(t *testing.T) {
 	inBubble(t, false, func(t *testing.T, h *host) {
 		locate := func(id string) bourse.Locator {
-			found, err := h.Find(ctx, "kept", id)
+			found, err := inspect.Find(ctx, h, "kept", id)
 			require.NoError(t, err)
 			parsed, err := bourse.ParseLocator("kept", found.Token())
 			require.NoError(t, err)

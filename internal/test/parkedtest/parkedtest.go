@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -126,7 +127,7 @@ func (s *Site) reject(queue string) {
 
 func (s *Site) awaitParked(id string, deaths int) {
 	testenv.Until(s, func() bool {
-		m, err := s.owner.Find(s.Ctx, Queue, id)
+		m, err := inspect.Find(s.Ctx, s.owner, Queue, id)
 		return err == nil && len(m.Deaths) == deaths && m.State == bourse.StateReady
 	}, "the parking of", id)
 }

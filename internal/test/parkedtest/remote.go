@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
 )
@@ -164,7 +165,7 @@ func oneMessage(s *Site, b *bourse.Broker) {
 		l, err := bourse.ParseLocator(Queue, m.Locator.Token())
 		require.NoError(s, err)
 		for call, err := range map[string]error{
-			"Peek": errorOf(b.Peek(s.Ctx, l)), "Find": errorOf(b.Find(s.Ctx, Queue, m.ID)), "Job": errorOf(b.Job(s.Ctx, Queue, m.ID)),
+			"Peek": errorOf(b.Peek(s.Ctx, l)), "Job": errorOf(b.Job(s.Ctx, Queue, m.ID)),
 			"Cancel": b.Cancel(s.Ctx, l), "AbortMessage": b.AbortMessage(s.Ctx, l), "Abort": b.Abort(s.Ctx, Queue, m.ID),
 			"Promote": b.Promote(s.Ctx, l), "SetPriority": b.SetPriority(s.Ctx, l, 0),
 			"Reschedule": b.Reschedule(s.Ctx, Queue, m.ID, m.EnqueuedAt.Add(time.Hour)),
@@ -180,7 +181,7 @@ func oneMessage(s *Site, b *bourse.Broker) {
 		require.NoError(s, err)
 		require.Equal(s, []backend.ReplayOutcome{{Skipped: true}}, outcomes)
 	}
-	own, err := b.Find(s.Ctx, Queue, Own[1])
+	own, err := inspect.Find(s.Ctx, b, Queue, Own[1])
 	require.NoError(s, err)
 	require.NoError(s, b.Edit(s.Ctx, own.Locator, func(*bourse.Message) error { return nil }))
 }

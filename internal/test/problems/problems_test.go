@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/durable"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 )
 
@@ -286,7 +287,7 @@ func TestBlockedGroup(t *testing.T) {
 				require.Contains(f, f.logged("WARN", "group_blocked")[0], "id=j6 group=acme")
 				want := bourse.JobProblem{Reason: "group_blocked", Queue: "q", Job: "j6", Group: "acme", Count: 1, Age: 181 * time.Second}
 				require.Equal(f, want, f.problem("group_blocked"))
-				blocker, err := f.b.Find(f.Context(), "q", "j6")
+				blocker, err := inspect.Find(f.Context(), f.b, "q", "j6")
 				require.NoError(f, err)
 				require.NoError(f, f.b.Cancel(f.Context(), blocker.Locator))
 				elapse(10 * time.Second)

@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -178,7 +179,7 @@ func TestKeptJobsRepaired(t *testing.T) {
 			flow.NewStep("dead", kind, ""), flow.NewStep("shelved", kind, ""), flow.NewStep("kept", kind, "", "dead"),
 		}})
 		then(err)
-		saved, err := b.Find(ctx, "steps", "f/shelved")
+		saved, err := inspect.Find(ctx, b, "steps", "f/shelved")
 		require.NoError(t, err)
 		then(b.Edit(ctx, saved.Locator, func(m *bourse.Message) error { // which gives it a record of its own
 			m.Body = []byte(mark("shelved"))

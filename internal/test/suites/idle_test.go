@@ -73,7 +73,7 @@ func taken(t *testing.T, b *bourse.Broker, queue string) *bourse.Delivery {
 // waiting publishes a message and finds it.
 func waiting(t *testing.T, b *bourse.Broker, id string) bourse.Locator {
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", ID: id, Body: []byte("waits")}))
-	found, err := b.Find(ctx, "q", id)
+	found, err := inspect.Find(ctx, b, "q", id)
 	require.NoError(t, err)
 	return found.Locator
 }
@@ -142,7 +142,7 @@ var idleCases = []idleCase{
 		l := waiting(t, b, id)
 		require.NoError(t, b.SetPriority(ctx, l, 0))
 		require.NoError(t, b.Edit(ctx, l, func(m *bourse.Message) error { m.Body = []byte("edited"); return nil }))
-		found, err := b.Find(ctx, "q", id)
+		found, err := inspect.Find(ctx, b, "q", id)
 		require.NoError(t, err)
 		require.NoError(t, b.Cancel(ctx, found.Locator))
 	}},

@@ -273,7 +273,7 @@ var observers = map[string]func(r *slowRig) (queue string, see func() error){
 		return "other", func() error { return errorOf(r.Status(r.ctx, "other", "new")) }
 	},
 	"Find": func(r *slowRig) (string, func() error) {
-		return "jobs", func() error { return errorOf(r.Find(r.ctx, "jobs", "new")) }
+		return "jobs", func() error { return errorOf(inspect.Find(r.ctx, r, "jobs", "new")) }
 	},
 	"Browse": func(r *slowRig) (string, func() error) {
 		return "jobs", func() error { return notEmpty(brokertest.Browse(r.Broker, "jobs")) }

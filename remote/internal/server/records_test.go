@@ -36,7 +36,7 @@ func TestAnOldServerGetsNoLargeResult(t *testing.T) {
 		defer func() { require.NoError(t, c.Close()) }()
 		brokertest.Send(t, c, "q", "job")
 		d := brokertest.Next(t, brokertest.Consume(t, c, "q", 1))
-		require.ErrorIs(t, d.SetResult(make([]byte, bourse.MaxResultBytes+1)), backend.ErrUnsupported)
-		require.NoError(t, d.SetResult(make([]byte, bourse.MaxResultBytes)))
+		require.ErrorIs(t, d.SetResult(make([]byte, model.MaxResultBytes+1)), backend.ErrUnsupported)
+		require.NoError(t, d.SetResult(make([]byte, model.MaxResultBytes)))
 	})
 }

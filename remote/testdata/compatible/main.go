@@ -97,7 +97,7 @@ func declare(ctx context.Context, b *bourse.Broker) {
 		bourse.Binding{Exchange: "topics", Queue: "events", Key: "user.*"},
 		bourse.Schedule{Name: "yearly", Cron: "0 3 1 1 *", Message: bourse.Message{RoutingKey: "events"}},
 	))
-	show("declarations", b.Declarations())
+	show("declarations", must(b.DeclarationsContext(ctx)))
 
 	var conflict *bourse.PreconditionError
 	if err := b.Declare(ctx, bourse.Queue{Name: "jobs"}); !errors.As(err, &conflict) {
@@ -114,7 +114,7 @@ func route(ctx context.Context, b *bourse.Broker) {
 	if err := b.Publish(ctx, unroutable); !errors.Is(err, bourse.ErrUnroutable) {
 		log.Panic("a message without a route: ", err)
 	}
-	found := must(b.Find(ctx, "events", "event"))
+	found := must(b.Peek(ctx, must(b.Job(ctx, "events", "event")).Locator))
 	show("found", found.Message)
 	check(b.Cancel(ctx, found.Locator))
 	show("purged", must(b.Purge(ctx, "events")))
@@ -144,7 +144,6 @@ func work(ctx context.Context, b *bourse.Broker) {
 	status := must(b.Wait(ctx, "jobs", "job"))
 	stop()
 	show("status", status)
-	show("finished", must(b.Finished(ctx, "jobs", bourse.FinishedOptions{})).Jobs)
 }
 
 func deadLetter(ctx context.Context, b *bourse.Broker) {
@@ -153,7 +152,7 @@ func deadLetter(ctx context.Context, b *bourse.Broker) {
 	for must(b.CurrentStats(ctx, bourse.ParkingQueue)).Ready == 0 {
 		time.Sleep(time.Millisecond)
 	}
-	show("dead letter", must(b.Find(ctx, bourse.ParkingQueue, "dead")).Deaths)
+	show("dead letter", must(b.Peek(ctx, must(b.Job(ctx, bourse.ParkingQueue, "dead")).Locator)).Deaths)
 	show("replayed", must(b.Replay(ctx, bourse.ParkingQueue, bourse.ReplayOptions{})))
 	check(must(b.Get(ctx, "jobs")).AckSync(ctx))
 	show("stats", must(b.CurrentStats(ctx, "jobs")))

@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/offline/split"
 	"github.com/boursemq/bourse/replicate/internal/bodystore"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
@@ -61,7 +62,7 @@ func (g *importedGroup) moved(ref logapi.Ref) logapi.Ref {
 
 // fill writes the data of the node, from the directory of a single process.
 func (im *importer) fill(source string) error {
-	from, err := split.OpenGrouped(im.ctx, source, machine.Instant(time.Now().UnixNano()), im.to.Groups)
+	from, err := split.Open(im.ctx, source, model.Instant(time.Now().UnixNano()), im.to.Groups)
 	if err != nil {
 		return err
 	}

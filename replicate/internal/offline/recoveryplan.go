@@ -12,7 +12,9 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/offline/export"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/replicate/internal/layout"
@@ -181,7 +183,7 @@ func (s *dirSet) chooseAll(ctx context.Context) error {
 	groupIDs := export.Groups(metadata)
 	for d := range s.usable {
 		for _, id := range d.replicas { // groups that are newer than the metadata; deleted queues have left their logs too
-			if id.ShardID != metadataGroup && !metadata.Topology.Deleted(machine.QueueID(id.ShardID-1)) { // see machine.OwnLog
+			if id.ShardID != metadataGroup && !metadata.Topology.Deleted(model.QueueID(id.ShardID-1)) { // see topology.OwnLog
 				groupIDs = append(groupIDs, id.ShardID)
 			}
 		}
@@ -287,7 +289,7 @@ func (s *dirSet) inLayout(c *groupCopy) bool {
 // count lists the queues in the Report, and removes the messages that are corrupt in every copy.
 func (s *dirSet) count(ctx context.Context) error {
 	declared := s.groups[0].state.m.Topology
-	held := map[machine.QueueID]bool{}
+	held := map[model.QueueID]bool{}
 	for _, g := range s.groups[1:] {
 		corrupt, err := g.dropCorrupt(ctx)
 		if err != nil {
@@ -308,7 +310,7 @@ func (s *dirSet) count(ctx context.Context) error {
 	}
 	for def := range declared.Queues {
 		if !held[def.ID] && !declared.IsLocal(def.ID) {
-			groupID := cmp.Or(declared.Group(def.ID), machine.OwnLog(def.ID))
+			groupID := cmp.Or(declared.Group(def.ID), topology.OwnLog(def.ID))
 			s.Queues = append(s.Queues, QueueReport{Name: def.Name, Shard: groupID, Missing: true})
 		}
 	}
@@ -323,7 +325,7 @@ func (g *survivingGroup) dropCorrupt(ctx context.Context) (corrupt map[string]in
 	}
 	corrupt = map[string]int{}
 	var cmd []byte
-	(&machine.Salvager{M: g.state.m}).Discard(func(m *machine.Item) (err error) {
+	(&machine.Salvager{M: g.state.m}).Discard(func(m *model.Item) (err error) {
 		failed = cmp.Or(failed, ctx.Err())
 		if failed != nil {
 			return nil
@@ -334,6 +336,6 @@ func (g *survivingGroup) dropCorrupt(ctx context.Context) (corrupt map[string]in
 			err = nil
 		}
 		return err
-	}, func(queue string, _ *machine.Item) { corrupt[queue]++ }, func(logapi.Ref) {})
+	}, func(queue string, _ *model.Item) { corrupt[queue]++ }, func(logapi.Ref) {})
 	return corrupt, failed
 }

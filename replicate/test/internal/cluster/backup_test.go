@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
@@ -71,8 +72,8 @@ func TestBackupHasEverything(t *testing.T) {
 
 			for _, b := range c.all {
 				r := c.restored(c.backup(b))
-				r.ok(r.next().Check(all...))
-				r.is(r.next().Check(bourse.Queue{Name: "replies"}), bourse.ErrNotFound)
+				r.ok(inspect.Check(r.next(), all...))
+				r.is(inspect.Check(r.next(), bourse.Queue{Name: "replies"}), bourse.ErrNotFound)
 				r.put(bourse.Message{RoutingKey: "jobs"}, "done") // a duplicate
 				r.equal("[delayed ready unacked]", slices.Sorted(slices.Values(r.idsIn("jobs"))))
 				r.awaitStats("jobs", func(s bourse.QueueStats) bool { return s.Delayed == 1 && s.Ready == 2 })

@@ -345,7 +345,7 @@ func testBrokerBehindDropsNothing(t *testing.T) {
 		}
 	}
 	checked, waits := make(chan error, 1), make(chan error, 1)
-	go func() { checked <- alone.Check(bourse.Queue{Name: "q"}) }()
+	go func() { checked <- inspect.Check(alone, bourse.Queue{Name: "q"}) }()
 	go func() { waits <- alone.Publish(ctx, m) }()
 	if err := b.start(); err != nil {
 		t.Fatal(err)
@@ -421,7 +421,7 @@ func testBrokerQueueExpires(t *testing.T) {
 	}
 	known := func(want bool) func() bool {
 		return func() bool {
-			return !slices.ContainsFunc(b.all, func(broker *bourse.Broker) bool { return (broker.Check(def) == nil) != want })
+			return !slices.ContainsFunc(b.all, func(broker *bourse.Broker) bool { return (inspect.Check(broker, def) == nil) != want })
 		}
 	}
 	until(t, "all nodes know the queue", known(true))

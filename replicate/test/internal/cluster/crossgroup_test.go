@@ -256,7 +256,7 @@ func testNodeThatLagsSaysNothingStale(t *testing.T) {
 	goOn := b.blockApply(2, 4) // q; another goroutine of Dragonboat applies the metadata group
 	defer goOn()
 	c.ok(b.at(0).Publish(c.ctx, bourse.Message{RoutingKey: c.q, ID: "new"}))
-	_, err := b.at(2).Find(c.shortContext(), c.q, "new")
+	_, err := inspect.Find(c.shortContext(), b.at(2), c.q, "new")
 	c.is(err, context.DeadlineExceeded)
 	goOn()
 
@@ -344,7 +344,7 @@ func testQueuesFollowTheirSession(t *testing.T) {
 	bound := make(chan error, 1)
 	go func() { bound <- b.at(0).Declare(c.ctx, bourse.Binding{Exchange: c.x, Queue: c.x}) }()
 	until(t, "both queues are gone", func() bool {
-		return errors.Is(b.at(0).Check(own), bourse.ErrNotFound) && errors.Is(b.at(0).Check(shared), bourse.ErrNotFound)
+		return errors.Is(inspect.Check(b.at(0), own), bourse.ErrNotFound) && errors.Is(inspect.Check(b.at(0), shared), bourse.ErrNotFound)
 	})
 	c.ok(<-bound)
 	d := c.take(standby, "a")

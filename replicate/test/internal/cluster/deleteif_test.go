@@ -34,7 +34,7 @@ func deleteIf(t *testing.T, c *callers) {
 	c.ok(c.next().DeleteIf(c.ctx, ifEmpty, q, bourse.Queue{Name: "unknown"}))
 	c.ok(c.next().DeleteIf(c.ctx, ifUnused, shards))
 	for _, gone := range []bourse.Queue{q, shards} {
-		c.is(c.all[c.turn%3].Check(gone), bourse.ErrNotFound)
+		c.is(inspect.Check(c.all[c.turn%3], gone), bourse.ErrNotFound)
 	}
 
 	for i := range sized(20, 500) { // exactly one of the two succeeds

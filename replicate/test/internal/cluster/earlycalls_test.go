@@ -67,14 +67,7 @@ var callsAfterEarly = map[string]func(earlyCall) error{
 	},
 	"Purge": func(x earlyCall) error { return one(x.b.Purge(x.ctx, x.queue)) },
 
-	"Stats": func(x earlyCall) error {
-		return oneOrStale(x.figuresIn(x.b.Stats(), nil)) //nolint:forbidigo // this form is under test
-	},
-	"StatsContext": func(x earlyCall) error { return oneOrStale(x.figuresIn(x.b.StatsContext(x.ctx))) },
-	"QueueStats": func(x earlyCall) error {
-		s, _ := x.b.QueueStats(x.queue) //nolint:forbidigo // this form is under test
-		return oneOrStale(s, nil)
-	},
+	"StatsContext":      func(x earlyCall) error { return oneOrStale(x.figuresIn(x.b.StatsContext(x.ctx))) },
 	"QueueStatsContext": func(x earlyCall) error { return oneOrStale(x.b.QueueStatsContext(x.ctx, x.queue)) },
 	"CurrentStats": func(x earlyCall) error {
 		s, err := x.b.CurrentStats(x.ctx, x.queue)
@@ -96,7 +89,6 @@ var callsAfterEarly = map[string]func(earlyCall) error{
 	"Browse": func(x earlyCall) error {
 		return one(len(maps.Collect(x.b.Browse(x.ctx, x.queue, bourse.BrowseOptions{}))), nil)
 	},
-	"Find": func(x earlyCall) error { return lastOf(x.b.Find(x.ctx, x.queue, "0")) },
 	"Peek": func(x earlyCall) error { return lastOf(x.b.Peek(x.ctx, x.job())) },
 	"Job":  func(x earlyCall) error { return lastOf(x.b.Job(x.ctx, x.queue, "0")) },
 	"Jobs": func(x earlyCall) error {

@@ -303,7 +303,7 @@ func TestEarlyMessagesKeepTheirOrderAndContent(t *testing.T) {
 					s.ok(s.b.Publish(s.ctx, m))
 				}
 				s.requireNumbers(s.b, "own", count+1)
-				first, err := s.b.Find(s.ctx, "own", s.firstID("own"))
+				first, err := inspect.Find(s.ctx, s.b, "own", s.firstID("own"))
 				s.ok(err)
 				require.EqualValues(t, 0, first.Headers["n"])
 				_, err = s.b.Purge(s.ctx, "own")

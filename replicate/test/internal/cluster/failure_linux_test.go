@@ -24,6 +24,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 )
@@ -104,7 +105,7 @@ func (h *host) obey(ctx context.Context, order string, n int) (int, error) {
 	case "squeeze": // a start with n descriptors for a while, and without a limit if that fails
 		return 0, h.startWith(n)
 	case "short": // the number of nodes that are out of files
-		all := h.broker.Stats().Cluster.Problems //nolint:forbidigo // the broker is in this process
+		all := inspect.Stats(inspect.OrPanic, h.broker).Cluster.Problems
 		return len(slices.DeleteFunc(all, func(p engine.Problem) bool { return p.Kind != "out_of_files" })), nil
 	case "limit": // every write beyond so many bytes of a file fails
 		return 0, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: uint64(n), Max: uint64(n)})

@@ -102,7 +102,7 @@ func runBusySource(t *testing.T) (dir string, backup []byte) {
 	l.ok(next("jobs", "dead").Reject("no good"))
 	l.ok(next("jobs", "backoff").NackAfter(time.Hour))
 	next("jobs", "unacked")
-	inbox, err := b.Inbox("inbox")
+	inbox, err := b.InboxContext(l.ctx, "inbox")
 	l.ok(err)
 	l.ok(inbox.Done(l.ctx, next("inbox", "seen")))
 	clock.Advance(time.Second) // waits for the dead letter

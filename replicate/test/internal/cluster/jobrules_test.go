@@ -56,7 +56,7 @@ var jobRules = map[string]func(c *callers, move func()){
 		at := c.next()
 		d, err := at.Get(c.ctx, c.q)
 		c.ok(err)
-		inbox, err := at.Inbox(c.q)
+		inbox, err := at.InboxContext(c.ctx, c.q)
 		c.ok(err)
 		c.ok(inbox.Done(c.ctx, d))
 		c.ok(c.next().Update(c.ctx, bourse.Queue{Name: c.q}))

@@ -13,6 +13,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
@@ -129,7 +130,7 @@ func testLongDeclareIsDraftedEverywhere(t *testing.T) {
 	ds, before := bindings(c.x, c.q), b.undrafted(c)
 	c.is(c.next().Declare(c.ctx, ds[1:]...), bourse.ErrNoExchange)
 	c.declare(append(ds, bourse.Queue{Name: c.r, Shards: 2})...)
-	c.ok(c.next().Check(ds...))
+	c.ok(inspect.Check(c.next(), ds...))
 	b.agree(c)
 	c.ok(c.next().Delete(c.ctx, ds[0]))
 	changes, err := c.next().Reconcile(c.ctx, bourse.ReconcileOptions{}, ds...)
@@ -156,7 +157,7 @@ func testDraftBeginsAgainAfterAnUpdate(t *testing.T) {
 		return false
 	})
 	c.ok(b.at(0).Declare(c.ctx, bindings(c.x, c.q)...))
-	c.ok(b.at(2).Check(bourse.Queue{Name: c.q, MaxRetries: 1}))
+	c.ok(inspect.Check(b.at(2), bourse.Queue{Name: c.q, MaxRetries: 1}))
 	b.agree(c)
 	c.equal("0", b.undrafted(c)-before)
 }
@@ -176,7 +177,7 @@ func testUnfinishedDraftEnds(t *testing.T) {
 	c.is(err, context.Canceled)
 	c.equal("true false", errors.Is(err, bourse.ErrNoQuorum), errors.Is(err, bourse.ErrUnknownOutcome))
 	c.ok(b.at(0).Declare(c.ctx, bourse.Exchange{Name: "first"}))
-	c.is(b.at(1).Check(ds[0]), bourse.ErrNoExchange)
+	c.is(inspect.Check(b.at(1), ds[0]), bourse.ErrNoExchange)
 
 	// The proposer falls silent. Others wait, until the time for that is over.
 	silent, goOn := make(chan struct{}), make(chan struct{})
@@ -192,14 +193,14 @@ func testUnfinishedDraftEnds(t *testing.T) {
 	}
 	b.metadata(c, 1, func(reflect.Value) {})
 	c.is(b.at(1).Declare(c.shortContext(), bourse.Exchange{Name: "early"}), context.DeadlineExceeded)
-	c.is(b.at(1).Check(bourse.Exchange{Name: "early"}), bourse.ErrNoExchange)
+	c.is(inspect.Check(b.at(1), bourse.Exchange{Name: "early"}), bourse.ErrNoExchange)
 	passes(5 * time.Second)
 	c.ok(b.at(1).Declare(c.ctx, bourse.Exchange{Name: "late"}))
 
 	// Its step is lost, and the command does the work itself.
 	resume()
 	c.ok(err)
-	c.ok(b.at(2).Check(ds...))
+	c.ok(inspect.Check(b.at(2), ds...))
 	b.agree(c)
 
 	// A chunk is lost, so the command is not the one of the draft.
@@ -240,6 +241,6 @@ func testReplayBringsNoDraftBack(t *testing.T) {
 	var err error
 	b.all[2], err = bourse.NewBroker(c.ctx, bourse.Options{Engine: b.nodes[2]})
 	c.ok(err)
-	c.ok(b.at(2).Check(bourse.Exchange{Name: "later"}))
+	c.ok(inspect.Check(b.at(2), bourse.Exchange{Name: "later"}))
 	c.ok(b.at(2).Declare(c.shortContext(), bourse.Exchange{Name: "again"}))
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/enginetest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate"
 )
 
@@ -142,7 +143,7 @@ func testBrokerFeatures(t *testing.T) {
 	}
 	until(t, "all nodes know the queues", func() bool {
 		for _, b := range f.brokers {
-			if b.Check(all...) != nil {
+			if inspect.Check(b, all...) != nil {
 				return false
 			}
 		}

@@ -140,7 +140,7 @@ func (c *callers) take(s *bourse.Subscription, id string) *bourse.Delivery {
 
 func (c *callers) find(queue, id string) *bourse.Browsed {
 	c.Helper()
-	m, err := c.next().Find(c.ctx, queue, id)
+	m, err := inspect.Find(c.ctx, c.next(), queue, id)
 	c.ok(err)
 	return m
 }
@@ -178,7 +178,7 @@ var semantics = map[string]func(c *callers){
 	"declare": func(c *callers) {
 		c.refuses(c.q, bourse.ErrNotFound)
 		c.declare(bourse.Queue{Name: c.q})
-		c.ok(c.next().Check(c.queue(bourse.Queue{Name: c.q})))
+		c.ok(inspect.Check(c.next(), c.queue(bourse.Queue{Name: c.q})))
 		c.declare(bourse.Queue{Name: c.q})
 		c.is(c.next().Declare(c.ctx, bourse.Queue{Name: c.r}, c.queue(bourse.Queue{Name: c.q, Priorities: 2})), bourse.ErrPrecondition)
 		c.refuses(c.r, bourse.ErrNotFound)
@@ -283,7 +283,7 @@ var semantics = map[string]func(c *callers){
 		c.put(to(c.q), "a a a")
 		for i := range 3 {
 			d := c.get(c.q)
-			inbox, err := c.all[c.turn%len(c.all)].Inbox(c.q)
+			inbox, err := c.all[c.turn%len(c.all)].InboxContext(c.ctx, c.q)
 			c.ok(err)
 			seen, err := inbox.Seen(c.ctx, d)
 			c.equal("true <nil>", seen == (i > 0), err)

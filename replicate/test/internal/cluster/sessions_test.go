@@ -160,7 +160,7 @@ func TestAClusterHasOneIdentity(t *testing.T) {
 		l, client := newBalancer(t, []*bourse.Broker{one.at(0), one.at(1), other.at(0)})
 		for _, node := range []int{0, 1, 2} {
 			l.moveTo(node)
-			c.ok(client.Check())
+			c.ok(inspect.Check(client))
 			c.equal("true", (client.Health().BrokerChanged != "") == (node == 2))
 		}
 	})

@@ -61,7 +61,7 @@ func testShardsAfterARestart(t *testing.T) {
 	c.ok(err)
 	c.all = b.all[2:]
 	c.put(bourse.Message{RoutingKey: c.q, GroupID: "key"}, "d")
-	c.ok(c.next().Check(q))
+	c.ok(inspect.Check(c.next(), q))
 	c.awaitStats(c.q, func(s bourse.QueueStats) bool { return slices.ContainsFunc(s.Shards, ready(4)) })
 	c.drain(c.q, "a b c d")
 }

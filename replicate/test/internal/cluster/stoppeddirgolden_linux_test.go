@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate"
 )
 
@@ -42,7 +43,7 @@ func TestStoppedGoldenDirectories(t *testing.T) {
 		}
 		b := exported(c, bourse.Options{Clock: laterClock{goldenLater, time.Now()}}, dirs[:2]...)
 		for line := range strings.Lines(string(want)) {
-			m, err := b.Find(c.ctx, strings.Fields(line)[0], strings.Split(line, `"`)[1])
+			m, err := inspect.Find(c.ctx, b, strings.Fields(line)[0], strings.Split(line, `"`)[1])
 			c.ok(err)
 			c.equal("true", strings.HasSuffix(line, fmt.Sprintf(" body %d %x\n", len(m.Body), md5.Sum(m.Body))))
 		}

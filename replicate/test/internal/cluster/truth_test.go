@@ -315,16 +315,12 @@ func (s *nodeState) judgeAnswer(x, alone *cell) (fault string) {
 		return "outlives its context"
 	case x.cancelled != nil && errors.Is(x.err, context.Canceled):
 		return unless(!matchesAny(x.err, refusals...) || matchesAny(x.err, x.alsoNames...), "is wrong")
-	case x.rule == localView && x.err == nil && s.missesChanges:
-		return ""
 	case x.rule == figures && errors.Is(x.err, errSaysStale):
 		return unless(s.mayBeStale, "is stale without a reason")
 	case x.rule == figures && x.err == nil && s.mustBeStale:
 		return "does not say that it is stale"
 	case x.answersLike(alone):
 		return unless(x.rule != changes || !s.noQuorum, "answers what only a quorum can decide")
-	case x.rule == localView && s.missesChanges && matchesAny(x.err, refusals...):
-		return ""
 	case x.err == nil || matchesAny(x.err, refusals...) && !matchesAny(x.err, x.alsoNames...):
 		return "is wrong"
 	case x.rule == figures && !s.ends && (x.alwaysAnswers || !s.missesChanges && x.queue != deletedQueue):

@@ -29,8 +29,6 @@ const (
 	outlasts
 	// figures answers without a quorum, and says when it is stale.
 	figures
-	// localView is a form without a context, which reports what the node knows.
-	localView
 	// endsBroker acks a delivery first. If neither call fails, the ack must hold.
 	endsBroker
 )
@@ -86,44 +84,23 @@ var brokerCalls = []apiCall{
 	{method: "Broker.CheckContext", rule: reads, shared: true, do: func(ctx context.Context, x *cell) (any, error) {
 		return nil, x.b.CheckContext(ctx, truthQueue(x.queue, 7))
 	}},
-	{method: "Broker.Check", rule: localView, shared: true, do: func(_ context.Context, x *cell) (any, error) {
-		return nil, x.b.Check(truthQueue(x.queue, 7))
-	}},
 	{method: "Broker.DeclarationsContext", rule: reads, shared: true, do: func(ctx context.Context, x *cell) (any, error) {
 		all, err := x.b.DeclarationsContext(ctx)
 		return retriesIn(all, x.queue), err
-	}},
-	{method: "Broker.Declarations", rule: localView, shared: true, do: func(_ context.Context, x *cell) (any, error) {
-		return retriesIn(x.b.Declarations(), x.queue), nil
 	}},
 	{method: "Broker.QueueContext", rule: reads, shared: true, do: func(ctx context.Context, x *cell) (any, error) {
 		q, err := x.b.QueueContext(ctx, x.queue)
 		return q.MaxRetries, err
 	}},
-	{method: "Broker.Queue", rule: localView, shared: true, do: func(_ context.Context, x *cell) (any, error) {
-		q, _ := x.b.Queue(x.queue)
-		return q.MaxRetries, nil
-	}},
 	{method: "Broker.ExchangeContext", rule: reads, shared: true, do: func(ctx context.Context, x *cell) (any, error) {
 		e, err := x.b.ExchangeContext(ctx, strings.Replace(x.queue, changedQueue, newQueue, 1))
 		return e.Name, err
 	}},
-	{method: "Broker.Exchange", rule: localView, shared: true, do: func(_ context.Context, x *cell) (any, error) {
-		_, exists := x.b.Exchange(x.queue)
-		return exists, nil
-	}},
 	{method: "Broker.DeadLetterQueuesContext", rule: reads, do: func(ctx context.Context, x *cell) (any, error) {
 		return x.b.DeadLetterQueuesContext(ctx)
 	}},
-	{method: "Broker.DeadLetterQueues", rule: localView, do: func(_ context.Context, x *cell) (any, error) {
-		return x.b.DeadLetterQueues(), nil
-	}},
 	{method: "Broker.InboxContext", rule: reads, shared: true, do: func(ctx context.Context, x *cell) (any, error) {
 		_, err := x.b.InboxContext(ctx, x.queue)
-		return nil, err
-	}},
-	{method: "Broker.Inbox", rule: localView, shared: true, do: func(_ context.Context, x *cell) (any, error) {
-		_, err := x.b.Inbox(x.queue)
 		return nil, err
 	}},
 
@@ -136,16 +113,9 @@ var brokerCalls = []apiCall{
 		s, err := x.b.StatsContext(ctx)
 		return figuresIn(s, x.queue, err)
 	}},
-	{method: "Broker.Stats", rule: figures, shared: true, alwaysAnswers: true, do: func(_ context.Context, x *cell) (any, error) {
-		return figuresIn(x.b.Stats(), x.queue, nil)
-	}},
 	{method: "Broker.QueueStatsContext", rule: figures, shared: true, do: func(ctx context.Context, x *cell) (any, error) {
 		q, err := x.b.QueueStatsContext(ctx, x.queue)
 		return figuresOf(q), staleIf(q.Stale, err)
-	}},
-	{method: "Broker.QueueStats", rule: localView, shared: true, do: func(_ context.Context, x *cell) (any, error) {
-		_, exists := x.b.QueueStats(x.queue)
-		return exists, nil
 	}},
 	{method: "Broker.CurrentStats", rule: reads, shared: true, do: func(ctx context.Context, x *cell) (any, error) {
 		q, err := x.b.CurrentStats(ctx, x.queue)
@@ -155,15 +125,9 @@ var brokerCalls = []apiCall{
 		a, err := x.b.ActivityContext(ctx, x.queue)
 		return len(a.Queues), err
 	}},
-	{method: "Broker.Activity", rule: localView, do: func(_ context.Context, x *cell) (any, error) {
-		return len(x.b.Activity(x.queue).Queues), nil
-	}},
 	{method: "Broker.ConsumersContext", rule: reads, do: func(ctx context.Context, x *cell) (any, error) {
 		all, err := x.b.ConsumersContext(ctx, consumedQueue)
 		return len(all), err
-	}},
-	{method: "Broker.Consumers", rule: localView, do: func(_ context.Context, x *cell) (any, error) {
-		return len(x.b.Consumers(x.queue)), nil
 	}},
 	{method: "Broker.LargestGroups", rule: reads, shared: true, do: func(ctx context.Context, x *cell) (any, error) {
 		all, err := x.b.LargestGroups(ctx, x.queue, 10)
@@ -225,9 +189,6 @@ var brokerCalls = []apiCall{
 		}
 		return ids, nil
 	}},
-	{method: "Broker.Find", rule: reads, shared: true, do: func(ctx context.Context, x *cell) (any, error) {
-		return idOf(x.b.Find(ctx, x.queue, "second"))
-	}},
 	{method: "Broker.Peek", rule: reads, shared: true, do: func(ctx context.Context, x *cell) (any, error) {
 		return idOf(x.b.Peek(ctx, x.job(2)))
 	}},
@@ -245,10 +206,6 @@ var brokerCalls = []apiCall{
 	{method: "Broker.Wait", rule: reads, shared: true, do: func(ctx context.Context, x *cell) (any, error) {
 		s, err := x.b.Wait(ctx, x.queue, "done")
 		return s.State, err
-	}},
-	{method: "Broker.Finished", rule: reads, shared: true, do: func(ctx context.Context, x *cell) (any, error) {
-		page, err := x.b.Finished(ctx, x.queue, bourse.FinishedOptions{})
-		return len(page.Jobs), err
 	}},
 	{method: "Broker.Jobs", rule: reads, shared: true, do: func(ctx context.Context, x *cell) (any, error) {
 		page, err := x.b.Jobs(ctx, bourse.JobQuery{Queues: []string{x.queue}})

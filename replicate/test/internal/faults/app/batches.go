@@ -17,8 +17,8 @@ import (
 const (
 	steps, stepsDead = "steps", "steps-dead"
 
-	storedJobs  = 5                         // of an open batch; it gets as many again before it is closed
-	resultBytes = bourse.MaxResultBytes - 2 // and two quotes
+	storedJobs  = 5         // of an open batch; it gets as many again before it is closed
+	resultBytes = 4<<10 - 2 // and two quotes
 	// blockedStarts is more than the calls that a client of package remote has in flight.
 	blockedStarts = 300
 )
