@@ -117,8 +117,7 @@ func (b *Broker) SetVoters(ctx context.Context, voters int) error {
 
 // Rebalance makes a cluster store each queue on some of its nodes, and sets the default of Queue.Replicas: 1, 3 or 5. A cluster that stores
 // every queue on every member then removes the surplus replicas and spreads the others, a few at a time. It cannot return to storing every
-// queue everywhere, or to a release without replica placement. Rebalance returns nil once the setting is durable. ClusterStats.Moves shows
-// the progress.
+// queue everywhere. Rebalance returns nil once the setting is durable. ClusterStats.Moves shows the progress.
 //
 // Errors: an *InvalidError for another number, for a single process and for a cluster with fixed members; ErrOldMember, ErrNoQuorum or
 // ErrClosed. After ErrUnknownOutcome, repeat the call.

@@ -418,7 +418,7 @@ func (b *Broker) confirmed(ctx context.Context, look func() (doubtful bool, _ er
 	return err
 }
 
-// latestTopology is askTopology for the methods that return no error. It needs no quorum.
+// latestTopology returns the declarations that this node knows. It needs no quorum, and cannot fail.
 func (b *Broker) latestTopology() *topology.Topology { return backend.LatestTopology(b.backend, b.log) }
 
 // validated is converted plus the limit of MaxDeclarations, for the calls that change the topology.

@@ -12,7 +12,7 @@ type flowEffect uint8
 const (
 	effectCancels flowEffect = iota
 	effectFails
-	effectBlocks // only for a flow that was started by an earlier release
+	effectBlocks // only for a flow in the old format, which has no recovery
 	effectPreventsRetry
 	effectNone
 )
@@ -64,8 +64,8 @@ func effectOfLosing(f *flow.Status, step *flow.StepStatus) flowEffect {
 
 // effectOfLosingLetter returns what becomes of f if the last dead letter of a step is removed.
 func effectOfLosingLetter(f *flow.Status, step *flow.StepStatus) flowEffect {
-	fromEarlierRelease := !f.Recoverable && !f.OnFailure && f.Outcome != flow.Cancelled
-	if fromEarlierRelease && isAwaited(f, step) {
+	hasOldFormat := !f.Recoverable && !f.OnFailure && f.Outcome != flow.Cancelled
+	if hasOldFormat && isAwaited(f, step) {
 		return effectBlocks
 	}
 	return effectOfLosing(f, step)

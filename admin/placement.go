@@ -78,9 +78,9 @@ func (s *server) setMovesPaused(r *request, paused bool) error {
 	return s.b.PauseMoves(r.ctx, paused)
 }
 
-// replicasToDeclare returns the Queue.Replicas for a PUT that asks for want. Earlier releases accepted the number of members and did not
-// store it, and such a request must stay valid and idempotent. So the number that a queue gets by default stands for the default, if the
-// queue exists without the setting or if no queue can ask for that number.
+// replicasToDeclare returns the Queue.Replicas for a PUT that asks for want. A request may state the number of members, which is not
+// stored, and must be valid and idempotent. So the number that a queue gets by default stands for the default, if the queue exists
+// without the setting or if no queue can ask for that number.
 func replicasToDeclare(r *request, want int) int {
 	have, exists := r.read.Queue(r.name)
 	if want == 0 || (!exists || have.Replicas != 0) && (want == 1 || want == 3 || want == 5) {

@@ -198,8 +198,8 @@ func Chain(steps ...Step) []Step {
 //
 // ErrPrecondition means that the ID belongs to a flow with other steps, arguments or settings. Everything that is stored of a job is
 // compared, except what can differ between two attempts: trace headers, values of type time.Time, and a Delay, TTL or Timeout that is not a
-// whole number of milliseconds, which suggests that it was computed from the clock. Steps that an earlier release has stored are compared
-// in less detail.
+// whole number of milliseconds, which suggests that it was computed from the clock. Steps that are stored in the old format are
+// compared in less detail.
 //
 // A flow of up to 255 steps and 4 MiB is stored in one commit. A larger one takes several, and its first steps may run meanwhile. If the
 // error matches bourse.ErrUnknownOutcome, some or all steps may be stored, and the ID is returned too: call Start again with that ID.

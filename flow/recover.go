@@ -18,7 +18,7 @@ import (
 // again. Retry does nothing to a flow without dead steps, so it is safe to repeat.
 //
 // The error is bourse.ErrNotFound if there is no such flow. It is ErrPrecondition, and nothing is changed, if OnFailure has been released,
-// if the flow was cancelled or was started by an earlier release, or if the job of a step is gone. The text then names the step.
+// if the flow was cancelled or is stored in the old format, or if the job of a step is gone. The text then names the step.
 //
 // Length limits refuse none of the steps. A dead letter waits for room if it would evict a message, or is in a transient queue. A Batch
 // that has stopped before Close is open again: add the same jobs under the same ID, and close it within OpenTimeout. A flow that has
@@ -61,7 +61,7 @@ const (
 	CauseCancelled      Cause = "cancelled"        // by Cancel
 	CauseTimeout        Cause = "timeout"          // Flow.Timeout has passed
 	CauseAbandoned      Cause = "abandoned"        // OpenTimeout has passed
-	CauseUnknown        Cause = "unknown"          // the flow was started by an earlier release, and a step has not succeeded
+	CauseUnknown        Cause = "unknown"          // the flow is stored in the old format, which has no causes, and a step has not succeeded
 )
 
 var causes = []Cause{

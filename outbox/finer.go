@@ -11,7 +11,7 @@ import (
 )
 
 // The key of a job is the same at all ends of a flow, and can change for a unique job from outside the outbox. Such jobs get further
-// records; see package identity. The release cede82f7 knows only the key of the job, so that is still recorded, and still counts.
+// records; see package identity. A table may hold only the key of such a job, so that key is recorded too, and counts.
 
 // endOf returns the end of a flow for which d runs, or nil if d is no OnEnd.
 func (b *Box) endOf(ctx context.Context, d *bourse.Delivery) (*identity.End, error) {
@@ -53,7 +53,7 @@ func (t *Tx) firstAtEnd(ctx context.Context, d *bourse.Delivery, end identity.En
 	case !firstWithEnd:
 		return true, nil
 	}
-	applied, err := t.appliedByPreviousRelease(ctx, d, key)
+	applied, err := t.appliedWithoutEnd(ctx, d, key)
 	return !applied, err
 }
 
@@ -67,9 +67,8 @@ func (t *Tx) beforeFinalEnd(ctx context.Context, end identity.End, key []byte) (
 	return !found, err
 }
 
-// appliedByPreviousRelease reports whether the record of an OnEnd is from this end of its flow, although it does not say so. In doubt it
-// is, as for that release.
-func (t *Tx) appliedByPreviousRelease(ctx context.Context, d *bourse.Delivery, key []byte) (bool, error) {
+// appliedWithoutEnd reports whether a record of an OnEnd that names no end is from this end of its flow. In doubt it is.
+func (t *Tx) appliedWithoutEnd(ctx context.Context, d *bourse.Delivery, key []byte) (bool, error) {
 	switch {
 	case len(d.Deaths) > 0:
 		return true, nil

@@ -13,7 +13,7 @@ import (
 // Instances with separate brokers may share a table on purpose, and two services may do so by mistake. A relay must then not drop a row for
 // which only its own broker lacks a binding. So the column id says where a row comes from, which needs no new column or format:
 //
-//	4 bytes  originMark, by which such an id differs from the random ones of earlier releases
+//	4 bytes  originMark, by which such an id differs from a stored id that is all random
 //	3 bytes  the origin: a hash of the identity of the Box's broker
 //	1 byte   1 if that broker had no binding for the message either, otherwise 0
 //	8 bytes  random

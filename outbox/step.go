@@ -30,7 +30,7 @@ func (t *Tx) firstInStep(ctx context.Context, d *bourse.Delivery, step stepconte
 	if err != nil || !applies {
 		return false, err
 	}
-	if step.Name == "" { // an instance of an earlier release looks for this record when it gets the job
+	if step.Name == "" { // a Once without the context of its handler looks for this record
 		if _, err := t.record(ctx, jobKey(d)); err != nil {
 			return false, err
 		}
@@ -61,7 +61,7 @@ func (t *Tx) decide(ctx context.Context, d *bourse.Delivery, step stepcontext.St
 	}
 	job := step.Job
 	owner := ownerOf(job)
-	claimed, err := t.claim(ctx, owner, owner, t.box.recorded(digest("", "applies", job))) // the decision of an earlier release
+	claimed, err := t.claim(ctx, owner, owner, t.box.recorded(digest("", "applies", job))) // a decision that is stored without a claim
 	if err != nil || claimed {
 		return claimed, err
 	}
@@ -103,7 +103,7 @@ func (t *Tx) claim(ctx context.Context, id, owner []byte, when clause) (bool, er
 	return t.writeIfFound(ctx, when, insert, id, owner, b.nowMicros())
 }
 
-// appliedWithoutClaim returns the condition that an earlier release has applied the message, or a Once without the context of its
+// appliedWithoutClaim returns the condition that the message has a record but no claim, as after a Once without the context of its
 // handler. A record that is due for pruning does not count: it may be this job's own, whose decision has been pruned just before.
 func (t *Tx) appliedWithoutClaim(ctx context.Context, d *bourse.Delivery) (clause, error) {
 	b := t.box
@@ -122,7 +122,7 @@ func (t *Tx) appliedWithoutClaim(ctx context.Context, d *bourse.Delivery) (claus
 
 // standInForAllSteps is standIn for a job that has skipped no step yet.
 func (t *Tx) standInForAllSteps(ctx context.Context, d *bourse.Delivery, job string) (bool, error) {
-	skipped := digest("", "decided", job) // earlier releases know this key, and then skip too
+	skipped := digest("", "decided", job) // records that the job has skipped a step
 	standsIn, err := t.standIn(ctx, d, not(t.box.recorded(skipped)))
 	if err != nil {
 		return false, err

@@ -25,7 +25,7 @@ import (
 //	seq      the counter
 //	job      a hash of the queue and the ID
 //	is_row   1: a relay is about to publish this row for the first time. 0: Once begins a run
-//	body     for a row, a hash of its body, or storedBody once its queue has stored it. NULL in the notes of earlier releases
+//	body     for a row, a hash of its body, or storedBody once its queue has stored it. NULL if neither is known
 //	created  for pruning
 //
 // If a history ends with a row that is not known to be stored, a job that Once would skip stands in for that row; see standin.go. The relay

@@ -22,7 +22,7 @@ import (
 // SUMS comes last, so it is missing in an incomplete backup.
 //
 // The device numbers of BACKUP, which readers of tar ignore for a file, say from how many Raft groups the data comes. The major number is
-// 1, or 0 if an earlier release has left that open. The minor number is the count, which is 0 for a single process.
+// 1, or 0 in a backup that does not state the count. The minor number is the count, which is 0 for a single process.
 const (
 	backupName    = "BACKUP"
 	backupText    = "bourse backup, format 1\n"

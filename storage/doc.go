@@ -1,6 +1,9 @@
 // Package storage is bourse's write-ahead log (WAL): one append-only, checksummed log in one directory, with group commit, checkpoints
 // and compaction. Message bodies are read back from the log.
 //
+// Programs may rely on [CorruptError], [ErrNoDescriptor], [FS], [File], [OS], [MemFS] and [FaultFS]. The other names are exported for the
+// packages of bourse, and may change in any release.
+//
 // # Contract
 //
 //	l, err := storage.Open(dir, storage.Options{Commit: commit})

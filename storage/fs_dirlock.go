@@ -11,7 +11,8 @@ import (
 )
 
 // A file lock no longer excludes new processes once somebody deletes the file, as people do with lock files that look stale. So a process
-// that locks LOCK first locks the directory; see guardDir. Earlier releases lock only the file, and two more rules cover them:
+// that locks LOCK first locks the directory; see guardDir. Where that lock does not reach, as on a network file system,
+// two more rules apply:
 //
 //   - A directory that has no LOCK, but whose socket accepts connections, is in use.
 //   - The lock holder checks LOCK before each write and after each fsync. If the file is missing, the holder creates it again. If another

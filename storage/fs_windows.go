@@ -131,7 +131,7 @@ func unlock(f *os.File) {
 	_, _, _ = unlockFileEx.Call(f.Fd(), 0, 1, 0, uintptr(unsafe.Pointer(at)))
 }
 
-// isLocked accepts a sharing violation too, because old releases open the file without sharing it.
+// isLocked accepts a sharing violation too, which means that a process has opened the file without sharing it.
 func isLocked(err error) bool {
 	const sharingViolation, lockViolation = syscall.Errno(32), syscall.Errno(33)
 	return errors.Is(err, sharingViolation) || errors.Is(err, lockViolation)

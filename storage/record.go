@@ -71,7 +71,7 @@ const endBytes = recordBytes + 16
 //	└────────┴─────────┴─────────┴───────┴──────┴──────┴─────┴──────────
 //
 // first is the sequence number of the first record. size is the size of the file, which was durable before the header was written. It
-// reveals that the newest segment has been truncated. Old releases wrote 0 there. crc is the CRC32C of all bytes before it. If the header's
+// reveals that the newest segment has been truncated. Old segments have 0 there. crc is the CRC32C of all bytes before it. If the header's
 // segment number differs from that in the file name, the file is a spare and holds no records.
 const (
 	headerBytes   = 64

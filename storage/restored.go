@@ -6,7 +6,7 @@ import (
 )
 
 // A restored directory keeps the first file of its backup, BACKUP, until its owner has dealt with the records that may be lost. So does a
-// backup that was unpacked with tar. Earlier releases ignore the file.
+// backup that was unpacked with tar.
 
 // markRestored writes that file. Its name is durable only after SyncDir.
 func (r *restorer) markRestored() error { return r.write(backupName, writing([]byte(backupText))) }

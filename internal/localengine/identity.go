@@ -11,7 +11,7 @@ import (
 )
 
 // The identity of a directory is the label of its log, and no part of the state. A backup therefore lacks it, so that each restore gets a
-// new one, and earlier releases ignore it. Only the automatic restore from a bucket, which loses nothing, keeps it:
+// new one. Only the automatic restore from a bucket, which loses nothing, keeps it:
 //
 //	version  1 byte: 1
 //	id       8 bytes

@@ -14,8 +14,8 @@ func NewSkip() machine.Skip {
 	return machine.Skip{Wall: model.Instant(clock.New(nil, nil).Shown().UnixNano()), Random: randomID()}
 }
 
-// FinishRestore is called when the machine of a restored directory has skipped its numbers. It writes a checkpoint, since earlier releases
-// cannot replay that command, and then records that the next start need not skip again.
+// FinishRestore is called when the machine of a restored directory has skipped its numbers. It makes that durable with a checkpoint,
+// and then records that the next start need not skip again.
 func (e *Engine) FinishRestore(ctx context.Context) error {
 	if !e.final.persistent {
 		return nil

@@ -5,8 +5,8 @@ import (
 	"errors"
 )
 
-// closesRun reports whether l is known to be the last link of a run that has closed. No flag says so, since earlier releases would refuse
-// it. But of the links with a label, that is the one which neither begins a run nor names a new base.
+// closesRun reports whether l is known to be the last link of a run that has closed. The format has no flag for that. But of the links
+// with a label, that is the one which neither begins a run nor names a new base.
 func (l *link) closesRun() bool {
 	if !l.is(waits) {
 		return l.is(lossless)

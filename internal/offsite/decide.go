@@ -16,7 +16,7 @@ func directoryOf(s logcopy.Survey) directory {
 	d := directory{Survey: s, note: decodeNote(s.Note)}
 	d.Repaired = s.Repaired || s.Repairs > d.note.Repairs
 	d.note.Repairs = min(d.note.Repairs, s.Repairs)        // Users delete the copies.
-	if d.note.Closed != 0 && s.LastData >= d.note.Closed { // An earlier release has used the directory, and left the note as it was.
+	if d.note.Closed != 0 && s.LastData >= d.note.Closed { // A run has used the directory without updating the note.
 		d.note.writesAlone(d.note.Closed)
 		d.note.Waited = false
 		d.note.Closed = 0

@@ -255,7 +255,7 @@ func (c client) sweepEntries(ctx context.Context, before uint64) error {
 }
 
 // hasOtherWriter reports whether a broker without a lease has claimed the chain since the lease was taken, and has not closed. Such a
-// broker has no Wait or is of an earlier release. It gives no sign of life, so once it has started it is never taken for dead. But its
+// broker has no Wait. It gives no sign of life, so once it has started it is never taken for dead. But its
 // start may have failed, as when it cannot replay the log.
 func (l *lease) hasOtherWriter(ctx context.Context) (bool, error) {
 	newest, err := l.client.newest(ctx)

@@ -2,7 +2,7 @@
 // documentation.
 //
 // The package promises three things. Nothing is dropped or changed silently: each loss is listed as an Omission. An import is idempotent,
-// also over what an earlier release imported from the same file. And memory stays proportional to the size of the file.
+// also over stored queues that lack settings of the same file. And memory stays proportional to the size of the file.
 //
 // # Files
 //

@@ -78,8 +78,8 @@ func (c *importer) queueType(t, arguments table) string {
 }
 
 // existsAsClassic reports whether the broker already has the queue with the settings of a classic queue, while the default type would give
-// it others. In RabbitMQ too, the default applies only to new queues. Earlier releases ignored the default, and the same file must still
-// import over their queues.
+// it others. In RabbitMQ too, the default applies only to new queues. The same file must still import over a stored
+// queue that was imported without the default.
 func (c *importer) existsAsClassic(t, arguments table) bool {
 	name := t.text("name")
 	if have, exists := c.target.queues[name]; !exists || amqpnote.Parse(have.Note).ImportedType == c.defaultType {
@@ -118,7 +118,7 @@ func (c *importer) plainQueue(t table, s *settingSources, typ string) bourse.Que
 		note.ConsumerTimeout = d.NotedTimeout()
 	} else {
 		q = c.withoutClientDefaults(q, d)
-		// An export states AllowGet in its exactField. Exports of earlier releases have no such field, and their queues did not allow Get.
+		// An export states AllowGet in its exactField. In an export without that field, no queue allows Get.
 		q.AllowGet = q.AllowGet && !c.exported
 		if q.AckDeadline == 0 {
 			c.defaultTimeout(&q, t)
@@ -161,7 +161,7 @@ func (c *importer) replicas(q *bourse.Queue, s *settingSources, typ string) {
 }
 
 // adaptReplicas clears Queue.Replicas where it would make the import fail. In RabbitMQ too, the group size applies only to new queues, and
-// is limited by the number of nodes. Earlier releases ignored it, and the same file must still import over their queues.
+// is limited by the number of nodes. The same file must still import over a stored queue that lacks the setting.
 func (c *importer) adaptReplicas(q *bourse.Queue) {
 	switch have, exists := c.target.queues[q.Name]; {
 	case q.Replicas == 0, q.Replicas == have.Replicas:

@@ -11,7 +11,7 @@ import (
 )
 
 // Only a new queue that is imported for AMQP clients gets all that the converter gives it. A queue for Go programs keeps the defaults of
-// Go. And the same file must import over what an earlier release made of it, so an existing queue gains no setting. Neither does the
+// Go. And the same file must import over stored queues that lack some of it, so an existing queue gains no setting. Neither does the
 // result of Read, which programs declare over queues that Read cannot see.
 
 // forClients reports whether new objects are to equal those that AMQP clients declare.
@@ -28,7 +28,7 @@ func (c *importer) isLikeClient(name string) bool {
 	return note.ImportedType != "" || (note.Imported || note.Type != "") && (have.StrictLimits || have.QuorumPriorities || grouped)
 }
 
-// adaptArguments changes the arguments that an earlier release has read differently, or not at all, when it imported the queue.
+// adaptArguments changes the arguments that the stored queue has in another form, or lacks, so that its file still imports.
 func (c *importer) adaptArguments(d amqpargs.Declaration) {
 	have, exists := c.target.queues[d.Name]
 	if have.GroupRate.Per.Milliseconds() == math.MaxInt32 && d.Arguments.Number(model.ArgGroupRatePeriod) > math.MaxInt32 {
@@ -114,8 +114,8 @@ func (c *importer) dropQuorumPriorities(q *bourse.Queue) {
 }
 
 // defaultTimeout gives a queue without a consumer timeout the same timeout as a queue that an AMQP client declares. RabbitMQ's default is
-// in its configuration and not in the file, and users of Celery raise it there. Earlier releases used bourse.DefaultDeadline, and the same
-// file must still import over their queues.
+// in its configuration and not in the file, and users of Celery raise it there. The same file must still import over a stored
+// queue that has bourse.DefaultDeadline.
 func (c *importer) defaultTimeout(q *bourse.Queue, t table) {
 	if c.target.b == nil && !c.amqp {
 		return // Go programs declare the result of Read over existing queues, which Read cannot see.

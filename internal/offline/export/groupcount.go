@@ -7,8 +7,8 @@ import (
 	"io"
 )
 
-// A backup is the state of a single process, which has no Raft groups. So their number stands in its first tar header, where earlier
-// releases ignore it; see storage/backup.go.
+// A backup is the state of a single process, which has no Raft groups. So their number stands in its first tar header, where readers
+// of tar ignore it; see storage/backup.go.
 
 const tarHeaderBytes = 512
 
