@@ -48,8 +48,7 @@ func (b *Broker) GroupStats(ctx context.Context, queue, group string) (GroupStat
 // Its cost depends on n, and not on the number of groups. It covers all shards, and includes every publish that was confirmed on any node
 // before the call. A remote client needs the permission to consume from the queue.
 //
-// Errors: an *InvalidError, ErrNotFound, ErrLocked, ErrClosed, ErrNoQuorum or ctx.Err(); ErrOldMember or remote.ErrUnsupported if the
-// queue is on a node or a server of an earlier release.
+// Errors: an *InvalidError, ErrNotFound, ErrLocked, ErrClosed, ErrNoQuorum or ctx.Err().
 func (b *Broker) LargestGroups(ctx context.Context, queue string, n int) ([]GroupStats, error) {
 	largest, err := b.visible(ctx).LargestGroups(ctx, queue, n)
 	if err != nil {
@@ -77,8 +76,7 @@ const MaxListedGroups = 1000
 // needs the permission to configure the queue, as for Pause.
 //
 // Errors: an *InvalidError if group is empty or cannot be a GroupID; ErrTooMany beyond MaxConfiguredGroups; ErrDiskFull, unless the call
-// changes nothing; ErrNotFound, ErrLocked, ErrClosed, ErrNoQuorum or ErrUnknownOutcome; ErrOldMember in a cluster without the feature
-// tenants; remote.ErrUnsupported from a server of an earlier release.
+// changes nothing; ErrNotFound, ErrLocked, ErrClosed, ErrNoQuorum or ErrUnknownOutcome.
 func (b *Broker) PauseGroup(ctx context.Context, queue, group string) error {
 	if err := b.backend.ControlGroup(ctx, queue, model.GroupChange{Group: group, Action: model.GroupPause}); err != nil {
 		return errorf("pause the message group %.255q of %.255q: %w", group, queue, err)

@@ -46,7 +46,7 @@ type JobRecord struct {
 
 	// Attempt is the attempt that runs or comes next, as in "attempt 7 of 21". It is Delivery.Failures plus one, so it counts neither
 	// interrupted attempts nor those before a Replay. MaxAttempts is the last one that the retry limit allows, or 0 without a limit. Both
-	// are 0 for a dead or finished job, and if the server runs an earlier release.
+	// are 0 for a dead or finished job.
 	Attempt, MaxAttempts int
 	// UnknownKind says that the job waits because the worker that last got it had no handler for its kind; see Mux. A queue knows that of
 	// resting jobs, and of the 25,000 or more that came back last. After a restart it learns the latter at their next delivery.

@@ -517,7 +517,7 @@ func WithResult[T, R any](h func(ctx context.Context, v T, d *Delivery) (R, erro
 		} else {
 			err = d.SetResult(encoded)
 			switch {
-			case errors.Is(err, ErrInvalid), errors.Is(err, backend.ErrUnsupported):
+			case errors.Is(err, ErrInvalid):
 			case err == nil, d.unacked.Check() != nil: // Work reports for the ack that the delivery has ended
 				return nil
 			default:

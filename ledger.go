@@ -307,8 +307,7 @@ func (s *Subscription) describeAckUpTo(tag, returned uint64, err error) error {
 // since its flow records a late success.
 //
 // Errors: an *InvalidError if result exceeds ResultBytesLimit or half of StatusMemory.MaxBytes, or if the queue has neither Queue.Status
-// nor Queue.History; above 4 KiB, ErrOldMember or remote.ErrUnsupported while a member of the cluster or the server is of an earlier
-// release; those of Ack if the delivery has ended.
+// nor Queue.History; those of Ack if the delivery has ended.
 func (d *Delivery) SetResult(result []byte) error {
 	ended := d.unacked.Check()
 	if errors.Is(ended, ErrUnknownDelivery) {
@@ -336,9 +335,7 @@ func (d *Delivery) checkResult(bytes int) error {
 	case status.Window != 0 && int64(bytes) > status.MaxBytes/2:
 		return engine.Invalid("result", "has %d bytes, the limit is half of Queue.Status.MaxBytes, which is %d", bytes, status.MaxBytes)
 	}
-	ctx, cancel := d.b.backend.Briefly(context.Background())
-	defer cancel()
-	return d.b.backend.NeedLargeValues(ctx)
+	return nil
 }
 
 // isStep reports whether d is a step of a flow, which keeps its result even without Queue.Status. A copy may have the same handler.

@@ -40,7 +40,7 @@ type Stats struct {
 	// JobProblems lists the current faults of jobs and workers.
 	JobProblems []JobProblem
 
-	Flows *FlowStats // nil if no flow was ever started, or if the server runs an earlier release
+	Flows *FlowStats // nil if no flow was ever started
 
 	// LastBackup is when the last complete Backup since the broker was opened began; zero: none. In a cluster, it is that of this node.
 	LastBackup time.Time
@@ -107,8 +107,7 @@ type QueueStats struct {
 	MaxBytes    int64
 
 	// Lag is how long the next ready message has been due, at the priority level where that is longest. Unlike Oldest it leaves out delays,
-	// backoffs and suspensions, so it says whether consumers keep up. It may be too low for retries that were ready at a restart. From a
-	// server of an earlier release it equals Oldest.
+	// backoffs and suspensions, so it says whether consumers keep up. It may be too low for retries that were ready at a restart.
 	Lag time.Duration
 
 	Oldest    time.Duration // age of the next ready message outside paused groups; 0 if there is none
@@ -119,7 +118,7 @@ type QueueStats struct {
 
 	// Groups is the number of message groups with ready or delayed messages. LargestGroups lists the 10 largest of them, as
 	// Broker.LargestGroups does. In Stats, which covers all queues, it has only the largest one. A remote client that may not consume
-	// from the queue gets "(withheld by bourse)" for each ID. A server or node of an earlier release reports no groups.
+	// from the queue gets "(withheld by bourse)" for each ID.
 	Groups        int
 	LargestGroups []GroupStats
 	PausedGroups  int // message groups that Broker.PauseGroup has paused, with or without messages

@@ -156,7 +156,7 @@ func (b *Broker) WorkOne(ctx context.Context, queue string, h Handler, opts Work
 //
 // AutoPrefetch is for short jobs in a cluster or through package remote, where a handler otherwise waits for a round trip between two jobs.
 // A prefetched job that finds no handler within four commits is requeued without a failure, so a long job keeps no other from an idle
-// worker. With a server or a cluster member of an earlier release the option has no effect, and Work logs one warning.
+// worker.
 //
 // The automatic prefetch starts at 0, about doubles with each commit, and starts again after such a requeue. For these rules a commit takes
 // at most 250ms, and four commits at least 10ms. The weights of WorkQueues hold, and a handler gets at least 90% of Queue.AckDeadline.

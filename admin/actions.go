@@ -231,7 +231,7 @@ func (s *server) changeInOnePass(r *request, f *filter, limit int, change bulkCh
 	return failed
 }
 
-// orphanParams say whether a replay moves orphans. A client sends skip_orphans because an earlier release moves them without it.
+// orphanParams say whether a replay moves orphans. skip_orphans states the default.
 const orphanParams = "run_orphans skip_orphans"
 
 func (r *request) runsOrphans() bool {

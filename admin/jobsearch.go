@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -93,14 +92,11 @@ func (s *server) searchJobs(r *request) (any, error) {
 	list.Next = page.Next
 	list.Unreadable = page.Unreadable
 	list.Unavailable = page.Unavailable
-	return list, cmp.Or(err, search.undecided)
+	return list, err
 }
 
 // jobSearch is the search that the parameters of a request describe.
-type jobSearch struct {
-	jobsearch.Search
-	undecided error // a filter could not be applied to some job
-}
+type jobSearch struct{ jobsearch.Search }
 
 // newJobSearch reads jobFilterParams. An error goes to r.paramErr.
 func newJobSearch(r *request, now time.Time) *jobSearch {
@@ -122,10 +118,6 @@ func newJobSearch(r *request, now time.Time) *jobSearch {
 		return search
 	}
 	search.Keep = func(j *backend.Job) bool {
-		if r.query.Has("waiting") && j.Serial == 0 && j.Tries == nil {
-			search.undecided = apierror.New("unsupported",
-				"the filter waiting needs a later release of bourse where the queue %.255q is; upgrade, or filter by state", j.Queue)
-		}
 		if shard != "" && search.shardOf(j) != shard || r.query.Has("dying") && dying != (j.Position.State == model.StateDying) {
 			return false
 		}

@@ -1,7 +1,7 @@
 package admin_test
 
 // Goal: one search finds a job by any text, and an action on its matches changes exactly the jobs that were counted. Method: jobs in
-// every state, in this process, through a connection, and behind a node of an earlier release.
+// every state, in this process and through a connection.
 
 import (
 	"context"
@@ -45,18 +45,6 @@ func jobsInEveryState(t *testing.T) *fixture {
 	return f
 }
 
-// earlierNode is a node that does not know the fields which a search has gained, and skips them.
-type earlierNode struct{ backend.Backend }
-
-func (n earlierNode) SearchJobs(ctx context.Context, s backend.JobSearch) (backend.FoundJobs, error) {
-	s.Filter.Text = ""
-	found, err := n.Backend.SearchJobs(ctx, s)
-	for i := range found.Jobs {
-		found.Jobs[i].Tries = nil
-	}
-	return found, err
-}
-
 func (f *fixture) through(b backend.Backend) *fixture {
 	parts := backend.PartsOf(f.b)
 	return f.on(backend.NewBroker(b, parts.Clock, parts.Log).(*bourse.Broker))
@@ -93,8 +81,7 @@ func (f *fixture) selectJobs(action, query string) (jobs int, perform func() (do
 func TestListCountAndSelectionAgree(t *testing.T) {
 	const mail = "dead waiting retrying scheduled running done"
 	far := jobsInEveryState(t)
-	old := far.through(earlierNode{backend.PartsOf(far.b).Backend})
-	for where, f := range map[string]*fixture{"local": far, "remote": far.dialled(remote.ServerOptions{}), "old": old} {
+	for where, f := range map[string]*fixture{"local": far, "remote": far.dialled(remote.ServerOptions{})} {
 		for query, want := range map[string]string{
 			"q=ann@EXAMPLE.com": mail, "q=+ann@example.com%0A": mail, "q=bob@example.com": "", "q=OTHER": "other", "q=othe": "",
 			"q=such+MAILBOX": "dead", "q=plain+text": "other", "q=job": "", "q=<run": "running", "q=<done&state=dead": "",
@@ -104,12 +91,6 @@ func TestListCountAndSelectionAgree(t *testing.T) {
 			"dying=false&queue=sms": "other", "min_age_ms=1s": "", "max_age_ms=1s&q=ann": mail, "shard=x": "",
 			"waiting=retrying": "retrying", "waiting=scheduled&waiting=released": "scheduled other",
 		} {
-			if where == "old" && strings.HasPrefix(query, "waiting") {
-				for _, mode := range []string{"", "&count=true", "&select=cancel"} {
-					f.fails("unsupported", "", "GET /job-records?"+query+mode)
-				}
-				continue
-			}
 			assert.Equal(t, want, f.records(query), "%s: %s", where, query)
 			counted := 0.0
 			for _, figure := range listAt(f.ok("GET /job-records?count=true&"+query), "figures") {

@@ -12,9 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
@@ -44,13 +42,10 @@ func TestArgumentsTellBindingsApart(t *testing.T) {
 			}
 			whole, err := backend.PartsOf(s.broker).Backend.Topology(t.Context())
 			require.NoError(t, err)
-			earlier := whole.AppendFor(nil, model.Known{Through: engine.FeatureAMQP})
-			for want, encoded := range map[int][]byte{3: whole.AppendTo(nil), 1: earlier} {
-				decoded, err := topology.Decode(encoded)
-				require.NoError(t, err)
-				_, bindings, _ := decoded.Size()
-				require.Equal(t, want, bindings)
-			}
+			decoded, err := topology.Decode(whole.AppendTo(nil))
+			require.NoError(t, err)
+			_, bindings, _ := decoded.Size()
+			require.Equal(t, 3, bindings)
 			for i := range variants {
 				p.unbindQueue(exchange, "never", "bound")
 				require.True(t, p.routes(exchange))

@@ -9,9 +9,6 @@ import (
 // The limits of a job. Beyond one of them a call fails with a *bourse.InvalidError that names it, and nothing is cut off. Names have at
 // most bourse.MaxNameBytes, and a sleep or a timeout is at most bourse.MaxDelay. A stored error has at most 4 KiB, and so have the names
 // of the signals of one wait together.
-//
-// While a server or a member of the cluster is of an earlier release, a value has at most 4 KiB, the entries 64 KiB, and the early signals
-// 32 KiB.
 const (
 	ValueBytesLimit = 1 << 20 // of the JSON of a step's value or of a signal
 	MaxEntries      = 256     // steps, sleeps and waits, until Continue

@@ -34,8 +34,7 @@ import (
 //
 // A stored error has the same text. errors.Is matches a sentinel of the same type, text and fields. errors.As builds a typed error from its
 // exported booleans, numbers and strings, and provides net.Error, but no other interface. A final failure does not run again after a
-// Replay, and with NoRetry each stored failure is final. No error is stored if a shutdown has interrupted the step, or while the server or
-// a member of the cluster is of an earlier release.
+// Replay, and with NoRetry each stored failure is final. No error is stored if a shutdown has interrupted the step.
 //
 // A run that has lost its delivery may still execute a step that another run commits; Run.Key covers that too. Its own commit then fails,
 // so every later attempt sees the same value.

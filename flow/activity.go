@@ -1,11 +1,8 @@
 package flow
 
 import (
-	"context"
-	"errors"
 	"time"
 
-	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/model"
@@ -23,7 +20,7 @@ const (
 	JobDelayed   JobState = "delayed"    // it has not failed, and waits for its Delay or for the pause of Delivery.Release
 	JobSuspended JobState = "suspended"  // it is a durable job that sleeps, or awaits a signal
 	JobInTransit JobState = "in_transit" // it is on its way to its queue, or the report of its end is on its way to the flow
-	JobUnknown   JobState = "unknown"    // its queue has not answered, or the server or that node runs an earlier release
+	JobUnknown   JobState = "unknown"    // its queue has not answered
 )
 
 // Activity says why an active step has not ended yet. It comes from the step's queue, which needs no Queue.Status for it.
@@ -67,14 +64,4 @@ func activityOf(r *backend.FlowReport, index int) Activity {
 		a.State = JobDelayed
 	}
 	return a
-}
-
-// queryFlow answers q. A server of an earlier release refuses q.Activities, and is then asked without it.
-func queryFlow(ctx context.Context, b *bourse.Broker, q backend.FlowQuery) (backend.FlowReport, error) {
-	r, err := backend.PartsOf(b).Backend.Flow(ctx, q)
-	if q.Activities && errors.Is(err, backend.ErrUnsupported) {
-		q.Activities = false
-		return backend.PartsOf(b).Backend.Flow(ctx, q)
-	}
-	return r, err
 }

@@ -2,7 +2,6 @@ package flow
 
 import (
 	"context"
-	"errors"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
@@ -18,19 +17,6 @@ func (s *submission) store(ctx context.Context) error {
 	if !s.waits {
 		return s.Backend.AddSteps(ctx, s.next)
 	}
-	err := s.storeAsRoomAllows(ctx)
-	if !errors.Is(err, backend.ErrUnsupported) || s.next.Digest != 0 {
-		return err
-	}
-	// A batch has always worked with a server of an earlier release, and still does unless it would have to wait.
-	failed := s.Backend.AddSteps(ctx, s.next)
-	if errors.Is(failed, bourse.ErrQueueFull) {
-		return errtext.Errorf("%w; if the queue has Block, the batch cannot wait: %w", failed, err)
-	}
-	return failed
-}
-
-func (s *submission) storeAsRoomAllows(ctx context.Context) error {
 	var awaited model.QueueID
 	for {
 		offer := s.next

@@ -1,8 +1,7 @@
 package flow_test
 
 // Goal: a batch that waits at a full queue costs nothing, stays open and can be stopped; reading the state of steps and of orphans makes
-// no more calls than it must; and all of that works with a server of an earlier release. Method: a backend that counts calls, in a
-// synctest bubble.
+// no more calls than it must. Method: a backend that counts calls, in a synctest bubble.
 
 import (
 	"context"
@@ -23,10 +22,9 @@ import (
 	"github.com/boursemq/bourse/internal/test/remotetest"
 )
 
-// spy counts the calls to a backend. If old is set, it refuses what a server of the previous release does not know.
+// spy counts the calls to a backend.
 type spy struct {
 	backend.Backend
-	old                                bool
 	offers, offered, reads, activities atomic.Int64
 }
 
@@ -37,9 +35,6 @@ func spyOn(b *bourse.Broker) (*bourse.Broker, *spy) {
 }
 
 func (s *spy) OfferSteps(ctx context.Context, o backend.StepOffer) (backend.StepsTaken, error) {
-	if s.old {
-		return backend.StepsTaken{}, backend.ErrUnsupported
-	}
 	s.offers.Add(1)
 	s.offered.Add(int64(len(o.Addition.Steps)))
 	return s.Backend.OfferSteps(ctx, o)
@@ -49,9 +44,6 @@ func (s *spy) Flow(ctx context.Context, q backend.FlowQuery) (backend.FlowReport
 	s.reads.Add(1)
 	if q.Activities {
 		s.activities.Add(1)
-	}
-	if q.Activities && s.old {
-		return backend.FlowReport{}, backend.ErrUnsupported
 	}
 	return s.Backend.Flow(ctx, q)
 }
@@ -195,23 +187,6 @@ func TestBlockedPublishersDoNotStarveABatch(t *testing.T) {
 		taken, err = backend.PartsOf(b).Backend.OfferSteps(t.Context(), offer)
 		require.NoError(t, err)
 		require.Equal(t, 1, taken.Count)
-	})
-}
-
-func TestAServerOfThePreviousRelease(t *testing.T) {
-	brokertest.Bubble(t, bourse.Options{}, blocking(1), func(t *testing.T, b *bourse.Broker) {
-		b, server := spyOn(b)
-		server.old = true
-		batch := newBatch(t, b, flow.Flow{ID: "f"}, 1)
-		require.NoError(t, batch.Add(t.Context(), flow.NewJob(number, 2)))
-		err := batch.Close(t.Context())
-		require.ErrorIs(t, err, bourse.ErrQueueFull)
-		require.ErrorIs(t, err, backend.ErrUnsupported)
-		_, err = flow.Start(t.Context(), b, flow.Flow{WaitForRoom: true, Steps: []flow.Step{inQueue("free")}})
-		require.ErrorIs(t, err, backend.ErrUnsupported)
-		page, err := flow.Steps(t.Context(), b, "f", flow.StepOptions{})
-		require.NoError(t, err)
-		require.Equal(t, flow.Activity{State: flow.JobUnknown}, page.Steps[0].Activity)
 	})
 }
 

@@ -71,7 +71,7 @@ type Status struct {
 	Deadline time.Time `json:"deadline,omitzero"` // when Flow.Timeout passes, while that can still happen
 	Resumed  int       `json:"resumed,omitzero"`  // how often Retry and Skip have continued it
 	// Recoverable is false if Retry and Skip are refused for good: OnFailure was released, or the flow was cancelled, has dropped its jobs,
-	// or was started by an earlier release. It is false too once the flow is Done.
+	// or is stored in a format that keeps no jobs. It is false too once the flow is Done.
 	Recoverable bool `json:"recoverable,omitzero"`
 
 	Timeout   time.Duration `json:"timeout,omitzero"`    // Flow.Timeout
@@ -117,7 +117,7 @@ func statusOf(r *backend.FlowReport) Status {
 	if f.Ended != 0 {
 		s.Expires = s.Ended.Add(f.Retention)
 	}
-	if outcome := max(f.Outcome, f.State); outcome != model.FlowRunning { // a server of an earlier release sends only State
+	if outcome := max(f.Outcome, f.State); outcome != model.FlowRunning {
 		s.Outcome = states[min(int(outcome), len(states)-1)]
 	}
 	s.Reason = reasonOf(f.Reason)
@@ -180,7 +180,7 @@ type Page struct {
 }
 
 // List returns a page of the flows that are running or retained. With Name or NeedsAttention one call searches at most 65,536 flows, so a
-// page before the last can be empty. A server of an earlier release refuses those two options with remote.ErrUnsupported.
+// page before the last can be empty.
 func List(ctx context.Context, b *bourse.Broker, opts ListOptions) (Page, error) {
 	page, q := Page{Flows: []Status{}}, backend.FlowsQuery{Name: opts.Name, Attention: opts.NeedsAttention}
 	var err error
@@ -336,7 +336,7 @@ func queryStepPage(ctx context.Context, b *bourse.Broker, query backend.FlowQuer
 	}
 	for err == nil {
 		var r backend.FlowReport
-		r, err = queryFlow(ctx, b, query)
+		r, err = backend.PartsOf(b).Backend.Flow(ctx, query)
 		q.From = r.Page.Next
 		if err == nil && (len(r.Page.Steps) > 0 || q.From == 0) {
 			return r, nil

@@ -17,6 +17,6 @@ var (
 	// A client also notices that the directory of a single process was replaced by an earlier copy, if that copy lacks something that was
 	// durable at the client's last renewal. It does not notice copies of a whole cluster.
 	ErrOtherBroker = protocol.ErrOtherBroker
-	// ErrUnsupported means that the other side runs an earlier release, which lacks a call or an option. Upgrade it.
+	// ErrUnsupported means that one side is too old for the other, or lacks a call or an option. The text says which side to upgrade.
 	ErrUnsupported = protocol.ErrUnsupported
 )

@@ -163,8 +163,8 @@ func (g *sharer) close() error {
 	return nil
 }
 
-// relock makes an idle owner write to its log, which recreates a deleted lock file. Only that file keeps earlier releases out of the
-// directory.
+// relock makes an idle owner write to its log, which recreates a deleted lock file. On a network file system, only that file keeps
+// another host out of the directory.
 func relock(b *bourse.Broker) {
 	ctx, cancel := context.WithTimeout(context.Background(), socketCheckInterval)
 	defer cancel()

@@ -18,8 +18,6 @@ func NewToken(secret, name string) (string, error) { return makeToken(secret, na
 // NewExpiringToken is NewToken for a token that is valid until expires, rounded down to a second, by the system clock of the server. Its
 // holder cannot change that time. From then on servers refuse the token with ErrDenied, and end the sessions that still use it, as
 // Broker.Disconnect does. Options.NewToken replaces the token of a running client.
-//
-// A server of an earlier release refuses such a token, and Dial then fails with ErrUnsupported.
 func NewExpiringToken(secret, name string, expires time.Time) (string, error) {
 	if expires.Unix() < 0 || expires.UTC().Year() > 9999 {
 		return "", errtext.Errorf("make a token: %w", engine.Invalid("expires", "is %v, want a time in the years 1970 to 9999", expires))

@@ -58,7 +58,6 @@ export const orphanFields = ({ orphans, unknown }) => (orphans + unknown === 0 ?
   { name: "orphans", label: "Dead letters that no flow waits for", choices: [["", "Leave them out"], ["replay", "Replay them too"]] },
 ]);
 
-// orphanParams also says when not to run them, since the request may reach a node of an earlier release.
 export const orphanParams = (run) => (run ? { run_orphans: true } : { skip_orphans: true });
 
 export const chosenOrphanParams = (values) => orphanParams(values.orphans === "replay");

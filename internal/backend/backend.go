@@ -66,7 +66,7 @@ type Follower interface {
 	Topology(ctx context.Context) (*topology.Topology, error)
 
 	// CurrentTopology is Topology with every change that was confirmed before the call, on any node. In a cluster it waits for a quorum,
-	// and fails with ErrNoQuorum if ctx ends first. A server of an earlier release returns what its node knows.
+	// and fails with ErrNoQuorum if ctx ends first.
 	CurrentTopology(ctx context.Context) (*topology.Topology, error)
 
 	// Session returns the owner of this broker's exclusive queues in that snapshot. It never waits.

@@ -199,8 +199,7 @@ type PrefetchController interface {
 	// window, unless 0, is a second limit on the unacked deliveries. Between the two limits the queue delivers only messages that may wait
 	// for a handler, see Delivery.CanWait. The window is ignored until a Probe of any consumer has succeeded.
 	SetPrefetch(ctx context.Context, overlay bool, n, window int32, resend bool)
-	// Probe sends a no-op command by the same path as a settlement, and waits for the answer. The error matches ErrUnsupported or
-	// ErrInvalid if the server or the cluster knows no windows.
+	// Probe sends a no-op command by the same path as a settlement, and waits for the answer.
 	Probe(ctx context.Context, overlay bool) error
 	// Suspend suspends or resumes deliveries to a consumer without AttachOptions.Credit, and returns once the queue knows.
 	Suspend(suspend bool) error
@@ -311,17 +310,11 @@ func (w Withdrawal) Removed() bool { return w >= ByCancel }
 
 // Backlog is the state of a queue, or of its overlay, as one consumer sees it.
 type Backlog struct {
-	Deliverable int           // messages that it would deliver if there were room
-	Buffered    int           // deliveries in the buffer of the consumer
-	Unacked     int           // all deliveries of the consumer
-	Opens       model.Instant // when its Rate allows the next delivery; 0 means now
-	Grouped     bool          // nothing is deliverable, and messages wait only for their message groups
-	NoWait      bool          // messages are dead-lettered unless they are delivered at once
-
-	// Charged says that a requeued delivery counts against the Rate, as it does in a cluster that is being upgraded. Refill is then the
-	// time that the Rate takes to refill its Burst.
-	Charged bool
-	Refill  time.Duration
+	Deliverable int  // messages that it would deliver if there were room
+	Buffered    int  // deliveries in the buffer of the consumer
+	Unacked     int  // all deliveries of the consumer
+	Grouped     bool // nothing is deliverable, and messages wait only for their message groups
+	NoWait      bool // messages are dead-lettered unless they are delivered at once
 
 	// Unsynced says that some of the deliverable messages may still wait for their fsync, and NextUnsynced that the next one does. A handler
 	// that is given such a message waits with it.

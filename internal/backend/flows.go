@@ -95,8 +95,8 @@ type FlowsPage struct {
 	Flows []FlowReport
 	Next  uint64 // 0: there are no more
 
-	NeverAny bool // no flow was ever started; an earlier release does not set it
-	Filtered bool // Name and Attention were applied; a host of an earlier release ignores them
+	NeverAny bool // no flow was ever started
+	Filtered bool // Name and Attention were applied; a node of a4fbc666 checks that
 }
 
 // Check validates a and its messages, and returns the total size of their bodies.

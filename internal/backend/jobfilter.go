@@ -16,8 +16,7 @@ type JobFilter struct {
 	Seq                      uint64
 	Since, Until             model.Instant // wall-clock times; 0: none
 	Args                     []string
-	// Text is the search box of the web UI; see MatchesText. A server of an earlier release refuses it, but a node ignores it. So package
-	// jobsearch checks it again.
+	// Text is the search box of the web UI; see MatchesText.
 	Text string
 }
 

@@ -21,8 +21,6 @@ type Records interface {
 	SearchJobs(ctx context.Context, s JobSearch) (FoundJobs, error)
 	// EraseHistory returns when the erasure is durable.
 	EraseHistory(ctx context.Context, e Erasure) error
-	// NeedLargeValues returns nil if results, signals and steps may exceed model.MaxValueBytes.
-	NeedLargeValues(ctx context.Context) error
 }
 
 // JobState is a bourse.JobState.
@@ -127,7 +125,7 @@ type Job struct {
 	Result      string
 	Progress    string
 	Journal     model.Journal
-	Tries       *JobTries // nil for a finished job, and from an earlier release
+	Tries       *JobTries // nil for a finished job
 
 	Attempt, MaxAttempts int // these three are as in bourse.JobRecord
 	UnknownKind          bool

@@ -15,7 +15,7 @@ func TestTheIDsOfAClientsTransaction(t *testing.T) {
 	ms := []model.Message{{}, {ID: given}, {}}
 	first := model.MessageID{Instance: 1, Number: 2, Stamp: &model.Stamp{Sender: 3, Seq: 5, Floor: 4}}
 
-	// A server of an earlier release stores the IDs of sent.
+	// A server of a4fbc666 stores the IDs of sent.
 	sent := WithGeneratedIDs(ms, first)
 	require.Equal(t, []model.Message{{}, {ID: given}, {}}, ms, "the caller's messages")
 	want := []string{"e92b80d2ee5ab0f63d286728dc984945", given, "8e593fdee7021d9c6f6f5c9766fcc2be"}
@@ -27,7 +27,7 @@ func TestTheIDsOfAClientsTransaction(t *testing.T) {
 		require.Equal(t, model.Stamp{Sender: 3, Seq: 5 + uint64(i), Floor: 4}, *id.Stamp)
 	}
 
-	// A client of an earlier release sends ms.
+	// A client of a4fbc666 sends ms.
 	got, ids = SplitGeneratedIDs(ms, first)
 	require.Equal(t, ms, got)
 	require.Equal(t, model.MessageID{Instance: 1, Number: 4, Stamp: &model.Stamp{Sender: 3, Seq: 7, Floor: 4}}, ids[2])

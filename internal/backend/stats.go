@@ -89,7 +89,7 @@ type QueueStats struct {
 	// Problems likewise carries the problems of a queue to a proxy. The broker passes them on as Stats.JobProblems.
 	Problems []QueueProblem
 
-	// NotDue is Oldest minus the lag. An earlier release does not send it, and its lag is then Oldest instead of 0.
+	// NotDue is Oldest minus the lag.
 	NotDue time.Duration
 	// Redelivered is machine.Queue.Redelivered. It is not in Count, since old snapshots lack it.
 	Redelivered uint64

@@ -22,8 +22,8 @@ type clusterView struct {
 		Node  string
 		Leads int
 	}
-	Voters   *int            // nil from an earlier release
-	Members  []clusterMember // nil from an earlier release
+	Voters   int
+	Members  []clusterMember
 	Problems []struct{ Kind, Severity, Text string }
 	Health   *struct {
 		Ready       bool
@@ -32,7 +32,7 @@ type clusterView struct {
 		WhyNotSafe  string `json:"why_not_safe"`
 	}
 
-	Replicas    *int // nil from an earlier release
+	Replicas    int
 	Moves       []withJSON[clusterMove]
 	MovesPaused bool `json:"moves_paused"`
 	Stopped     []string
@@ -252,7 +252,7 @@ func (c *call) printReadinessOnly(text json.RawMessage) error {
 }
 
 func (v clusterView) healthy() bool {
-	if v.Voters != nil && len(v.Members) < *v.Voters || len(v.Stopped) > 0 {
+	if len(v.Members) < v.Voters || len(v.Stopped) > 0 {
 		return false
 	}
 	return len(v.Problems) == 0 && v.Leaderless == 0 && (!v.Clustered || v.Leader != "") && (v.Health == nil || v.Health.Ready) &&
@@ -275,10 +275,8 @@ func (c *call) printCluster(v clusterView) (err error) {
 		if !c.dials() { // package remote does not transmit this probe
 			say("safe to stop: %s", yesOr(h.SafeToStop, h.WhyNotSafe))
 		}
-	} else if v.Clustered {
-		say("this node runs an earlier release, which lists only the members that have a lease or lead a queue")
 	}
-	resizable := v.Voters != nil && *v.Voters > 0
+	resizable := v.Voters > 0
 	if resizable {
 		say("%s", v.state().Summary())
 	}
@@ -310,15 +308,12 @@ func (c *call) printCluster(v clusterView) (err error) {
 		return err
 	}
 	say("")
-	leads, members := map[string]int{}, v.Members
+	leads := map[string]int{}
 	for _, n := range v.Nodes {
 		leads[n.Node] = n.Leads
-		if len(v.Members) == 0 {
-			members = append(members, clusterMember{Node: n.Node})
-		}
 	}
 	t := newTable(c.out)
-	zoned := slices.ContainsFunc(members, func(m clusterMember) bool { return m.Zone != "" })
+	zoned := slices.ContainsFunc(v.Members, func(m clusterMember) bool { return m.Zone != "" })
 	row := func(role, replicas, zone any, cells ...any) {
 		if resizable { // otherwise all members vote, and scripts rely on the old columns
 			cells = slices.Insert(cells, 3, role)
@@ -332,7 +327,7 @@ func (c *call) printCluster(v clusterView) (err error) {
 		t.row(cells...)
 	}
 	row("role", "replicas", "zone", "node", "address", "state", "last contact", "leads", "lag", "disk free", "disk size", "features")
-	for _, m := range members {
+	for _, m := range v.Members {
 		lag := formatOptional(m.Lag, func(n int64) string { return strconv.FormatInt(n, 10) })
 		row(cmp.Or(m.Role, "-"), m.Replicas, cmp.Or(m.Zone, "-"),
 			m.name(), cmp.Or(m.Address, "-"), cmp.Or(m.State, "-"), formatOptional(m.LastContact, formatAge), leads[m.Node], lag,

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -42,9 +41,6 @@ node  address   state  last contact  leads  lag  disk free  disk size  features
 	require.Equal(t, exitUnhealthy, status)
 	require.JSONEq(t, answer, out)
 
-	out = answering(t, `{"clustered":true,"node":"1","leader":"1","nodes":[{"node":"1","leads":4}]}`).ok("cluster")
-	require.Contains(t, out, "earlier release")
-	require.Contains(t, strings.Join(strings.Fields(out), " "), "1 - - - 4")
 	answering(t, `{"status":"ok"}`).fails("check the prefix", "cluster")
 	answering(t, `{"status":"ok"}`).fails("check the prefix", "cluster", "-probe", "ready")
 }

@@ -5,25 +5,20 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/advice"
 )
 
-// state returns the input of package advice. The CLI does not take the advice from the server, which may run an earlier release.
+// state returns the input of package advice.
 func (v clusterView) state() advice.Cluster {
-	c := advice.Cluster{MostReplicas: v.MostReplicas, MovesPaused: v.MovesPaused, Stopped: v.Stopped}
-	if v.Voters != nil {
-		c.Voters = *v.Voters
-	}
-	if v.Replicas != nil {
-		c.Replicas = *v.Replicas
+	c := advice.Cluster{
+		Voters: v.Voters, Replicas: v.Replicas, MostReplicas: v.MostReplicas, MovesPaused: v.MovesPaused, Stopped: v.Stopped,
 	}
 	for _, m := range v.Members {
 		c.Members = append(c.Members, engine.MemberStats{
-			Node: m.id(), Name: m.Name, State: engine.MemberState(m.State), Role: engine.MemberRole(m.Role), Stage: m.stage(),
+			Node: m.id(), Name: m.Name, State: engine.MemberState(m.State), Role: engine.MemberRole(m.Role), Stage: m.Stage,
 			Demotable: m.Demotable, Replicas: m.Replicas,
 		})
 	}
@@ -35,23 +30,8 @@ func (m clusterMember) id() uint64 {
 	return id
 }
 
-// stage returns the stage of a member. An earlier release has only the text of its change.
-func (m clusterMember) stage() engine.MemberStage {
-	switch {
-	case m.Stage != "":
-		return m.Stage
-	case strings.HasPrefix(m.Change, "being removed"):
-		return engine.StageRemoving
-	case strings.HasPrefix(m.Change, "waiting to be removed"), m.Change == "leaving":
-		return engine.StageLeaving
-	case strings.HasPrefix(m.Change, "being promoted"):
-		return engine.StagePromoting
-	}
-	return ""
-}
-
 func (m clusterMember) isLeaving() bool {
-	return m.stage() == engine.StageLeaving || m.stage() == engine.StageRemoving
+	return m.Stage == engine.StageLeaving || m.Stage == engine.StageRemoving
 }
 
 // warningPause is how long a person gets to interrupt a change after a warning.

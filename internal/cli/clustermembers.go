@@ -42,8 +42,6 @@ func (c *call) changeMembers(flags memberFlags) error {
 			return err
 		case !v.Clustered:
 			return errors.New("this broker is a single process, not a member of a cluster")
-		case v.Voters == nil:
-			return errors.New("this node runs an earlier release, whose members cannot change; upgrade the cluster")
 		}
 		v, err := c.awaitMajority(api, v)
 		switch {
@@ -205,9 +203,7 @@ func (c *call) cancelRemoval(api *apiClient, v clusterView) error {
 		return fmt.Errorf("%w. A node that is removed already joins as a new one when it is started again", err)
 	}
 	err = api.call(http.MethodDelete, "/cluster/members/"+m.Node+"/removal", nil, nil, nil)
-	if errors.Is(err, errNoRoute) {
-		return errors.New("this node runs an earlier release, which cannot cancel a removal; upgrade the cluster")
-	} else if err != nil {
+	if err != nil {
 		return v.explain(err)
 	}
 	text := "stays; its removal is cancelled"
@@ -228,7 +224,7 @@ func (c *call) setVoters(api *apiClient, v clusterView, flags memberFlags) error
 	if err := api.call(http.MethodPut, "/cluster/voters", nil, fmt.Appendf(nil, `{"voters":%d}`, n), nil); err != nil {
 		return v.explain(err)
 	}
-	v.Voters = &n
+	v.Voters = n
 	result := map[string]any{"voters": n}
 	more, err := c.followVoters(api, flags.replicas, result)
 	if err == nil {

@@ -40,8 +40,6 @@ func (c *call) placeReplicas() error {
 			return err
 		case !v.Clustered:
 			return errors.New("this broker is a single process, not a member of a cluster")
-		case v.Replicas == nil:
-			return errors.New("this node runs an earlier release, which stores every queue on every member; upgrade the cluster")
 		case len(c.args) == 1:
 			return c.printMoves(v)
 		}
@@ -104,13 +102,13 @@ func (c *call) printMoves(v clusterView) error {
 }
 
 // placed reports whether each queue is stored on some of the nodes only.
-func (v clusterView) placed() bool { return v.Replicas != nil && *v.Replicas > 0 }
+func (v clusterView) placed() bool { return v.Replicas > 0 }
 
 func (v clusterView) replicasLine() string {
 	if !v.placed() {
 		return "every member stores every queue; see bourse cluster rebalance"
 	}
-	line := fmt.Sprintf("%s by default; %s running", counted(*v.Replicas, "replica"), counted(len(v.Moves), "move"))
+	line := fmt.Sprintf("%s by default; %s running", counted(v.Replicas, "replica"), counted(len(v.Moves), "move"))
 	if v.MovesPaused {
 		line += "; moves are paused, so lost replicas are not rebuilt"
 	}

@@ -62,7 +62,6 @@ func TestClusterRebalanceRefusals(t *testing.T) {
 	p.fails("read-only", "cluster", "moves", "pause")
 	p.fails("read-only", "cluster", "rebalance", "3")
 	running(t, t.TempDir()).fails("single process", "cluster", "moves")
-	answering(t, `{"clustered":true,"voters":3}`).fails("earlier release", "cluster", "rebalance", "3")
 }
 
 func TestPlacedClusterTables(t *testing.T) {

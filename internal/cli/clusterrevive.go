@@ -36,9 +36,7 @@ func (c *call) revive(yes bool) error {
 			return err
 		}
 		var plan withJSON[revivalPlan]
-		if err := api.getKnown(path, ofQueue(queue, nil), "plan", &plan); errors.Is(err, errNoRoute) {
-			return fmt.Errorf("%w. If that is right, this node runs an earlier release, which cannot revive a queue", err)
-		} else if err != nil {
+		if err := api.getKnown(path, ofQueue(queue, nil), "plan", &plan); err != nil {
 			return err
 		}
 		if err := c.printRevivalPlan(plan); err != nil {

@@ -66,9 +66,6 @@ func whyNoReservations(err error) string {
 	if refused, ok := errors.AsType[*apiError](err); ok && refused.Type == "invalid" && refused.Field == "cluster" {
 		return refused.Message
 	}
-	if errors.Is(err, errNoRoute) { // with a wrong prefix the probe fails too, and says so
-		return "this node runs an earlier release"
-	}
 	return ""
 }
 

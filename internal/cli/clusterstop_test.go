@@ -58,22 +58,6 @@ func TestClusterReserveStop(t *testing.T) {
 	require.Contains(t, running(t, t.TempDir()).ok("cluster", "reserve-stop"), "single process")
 }
 
-// The first step of a rolling upgrade asks a node that does not have the route.
-func TestReserveStopOnAnEarlierRelease(t *testing.T) {
-	api := admin.Handler(brokertest.Open(t, bourse.Options{}), admin.Options{BehindLogin: true})
-	p := testBroker{t: t, at: served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/health/safe-to-stop" {
-			r.URL.Path = "/unknown"
-		}
-		api.ServeHTTP(w, r)
-	}))}
-	status, text, notes := p.run("", "cluster", "reserve-stop")
-	require.Equal(t, exitOK, status, notes)
-	require.Equal(t, "safe to stop\n", text)
-	require.Contains(t, notes, "earlier release")
-	p.fails("earlier release", "cluster", "revive", "mail")
-}
-
 func TestTheOwnLoginStaysOnThisMachine(t *testing.T) {
 	t.Setenv("BOURSE_LOGIN", "admin:a password")
 	api := &apiClient{base: "http://node.invalid", login: http.Header{}}

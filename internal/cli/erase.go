@@ -46,7 +46,7 @@ func erase(c *call) error {
 	stopped := false
 	err := c.changing(check, func(api *apiClient) error {
 		if err := api.call(http.MethodDelete, path, query, nil, nil); err != nil {
-			return withRecordsAdvice(err)
+			return err
 		}
 		stopped = api.offline
 		return c.report(erased, "the history of %s is erased", quoteName(c.args[len(c.args)-1]))

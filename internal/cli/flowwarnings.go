@@ -45,7 +45,7 @@ func (c *call) warnOfFlows(api *apiClient, queue string, query url.Values) (warn
 			Next, Mark string
 		}
 		err := api.getKnown("/queues/-/flows", query, "flows", &page)
-		if _, refused := errors.AsType[*apiError](err); refused || errors.Is(err, errNoRoute) { // no leader, or an older release
+		if _, refused := errors.AsType[*apiError](err); refused { // no leader
 			c.noteImpacts(all)
 			c.note("warning: it is unknown whether this ends a flow: %v", err)
 			return true, nil

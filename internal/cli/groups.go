@@ -32,20 +32,8 @@ var errNoGroup = errors.New("GROUP is empty, want the ID of a message group; bou
 
 func ofGroup(queue, group string) url.Values { return ofQueue(queue, url.Values{"group_id": {group}}) }
 
-// getOfGroups is getKnown for the routes of message groups. It tells a program that lacks them from a wrong address.
-func (api *apiClient) getOfGroups(path string, query url.Values, key string, answer any) error {
-	err := api.getKnown(path, query, key, answer)
-	if !errors.Is(err, errNoRoute) {
-		return err
-	}
-	if _, err := api.queue(query.Get("name")); err != nil {
-		return err
-	}
-	return fmt.Errorf("%s is of an earlier release, which cannot show or change message groups; upgrade it", api.where)
-}
-
 func (api *apiClient) group(queue, group string) (g withJSON[groupRow], err error) {
-	err = api.getOfGroups("/queues/-/group", ofGroup(queue, group), "group_id", &g)
+	err = api.getKnown("/queues/-/group", ofGroup(queue, group), "group_id", &g)
 	return g, err
 }
 
@@ -55,7 +43,7 @@ func (api *apiClient) configuredGroups(queue string, limit int) (all []withJSON[
 	for {
 		var page groupPage
 		query.Set("limit", strconv.Itoa(min(limit-len(all), bourse.MaxListedGroups)))
-		if err := api.getOfGroups("/queues/-/groups/configured", query, "groups", &page); err != nil {
+		if err := api.getKnown("/queues/-/groups/configured", query, "groups", &page); err != nil {
 			return nil, false, err
 		}
 		all = append(all, page.Groups...)
@@ -125,7 +113,7 @@ func (c *call) listLargestGroups(limit int) error {
 	return c.reading(func(api *apiClient) error {
 		var page groupPage
 		query := ofQueue(c.args[0], url.Values{"limit": {strconv.Itoa(limit)}})
-		if err := api.getOfGroups("/queues/-/groups", query, "groups", &page); err != nil {
+		if err := api.getKnown("/queues/-/groups", query, "groups", &page); err != nil {
 			return err
 		}
 		if err := c.printGroups(page.Groups); err != nil || c.json {

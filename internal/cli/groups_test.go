@@ -5,7 +5,6 @@ package cli
 
 import (
 	"fmt"
-	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -103,19 +102,6 @@ func TestMistakesWithGroups(t *testing.T) {
 		require.Contains(t, errs, c.warning)
 		require.Equal(t, c.warning == "", errs == "", errs)
 	}
-}
-
-func TestGroupsOfAnEarlierRelease(t *testing.T) {
-	p := running(t, filled(t))
-	h := admin.Handler(p.b, admin.Options{BehindLogin: true})
-	p.at = served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r.URL.Path = strings.Replace(r.URL.Path, "/group", "/unknown", 1)
-		h.ServeHTTP(w, r)
-	}))
-	for _, line := range []string{"pause-group jobs g", "limit-group jobs g -reset", "groups jobs", "groups jobs -configured"} {
-		p.fails("is of an earlier release", strings.Fields(line)...)
-	}
-	require.Empty(t, p.configuredGroups("jobs"))
 }
 
 func TestManyConfiguredGroups(t *testing.T) {

@@ -80,7 +80,7 @@ func searchJobs(c *call) error {
 		return err
 	}
 	if action != nil {
-		return withRecordsAdvice(c.actOnJobs(action, query))
+		return c.actOnJobs(action, query)
 	}
 	if len(c.args) > 1 {
 		return errors.New("too many arguments: several IDs need an action, such as -run")
@@ -90,7 +90,7 @@ func searchJobs(c *call) error {
 		if len(query) == 0 || len(query) == 1 && len(query["queue"]) == 1 {
 			query.Set("job", c.args[0])
 			query.Set("preview", whole)
-			return withRecordsAdvice(c.scanning(func(api *apiClient) error { return c.showRecord(api, query) }))
+			return c.scanning(func(api *apiClient) error { return c.showRecord(api, query) })
 		}
 		query.Set("id", c.args[0])
 	}
@@ -98,17 +98,7 @@ func searchJobs(c *call) error {
 		query.Set("preview", whole)
 	}
 	heads := []any{"time", "queue", "id", "kind", "state", "attempts", "error", "arguments"}
-	return withRecordsAdvice(listPages(c, "/job-records", query, "jobs", heads, jobRecord.cells))
-}
-
-func withRecordsAdvice(err error) error {
-	if refused, ok := errors.AsType[*apiError](err); ok && strings.Contains(refused.Message, "is not a parameter") {
-		return fmt.Errorf("the program is of an earlier release, which has no -search and no actions on jobs; upgrade it: %w", err)
-	}
-	if errors.Is(err, errNoRoute) {
-		return fmt.Errorf("%w; or it is of an earlier release, which has no records of jobs", err)
-	}
-	return err
+	return listPages(c, "/job-records", query, "jobs", heads, jobRecord.cells)
 }
 
 func (j jobRecord) cells() []any {

@@ -115,7 +115,7 @@ func setOrphanParam(query url.Values, run bool) {
 func (c *call) decideOnOrphans(api *apiClient, queue, one string, filter url.Values, unasked bool) (run bool, left orphanCount, _ error) {
 	choice := c.chosenForOrphans(unasked)
 	found, err := api.countOrphans(queue, one, filter)
-	if _, refused := errors.AsType[*apiError](err); refused || errors.Is(err, errNoRoute) { // the replay checks for itself
+	if _, refused := errors.AsType[*apiError](err); refused { // the replay checks for itself
 		return choice == runOrphans, orphanCount{}, nil
 	}
 	if err != nil {

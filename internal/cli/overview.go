@@ -56,7 +56,7 @@ type brokerOverview struct {
 
 type messageCounts struct {
 	Ready, Unacked, Delayed, Retrying, Suspended int64
-	Waiting                                      *int64 // Ready without dead letters; nil from an earlier release
+	Waiting                                      int64 // Ready without dead letters
 }
 
 type overviewOffsite struct {
@@ -121,12 +121,8 @@ func (p brokerOverview) head(out io.Writer, mostProblems int) error {
 	if len(parts) > 0 {
 		ofDelayed = " (" + strings.Join(parts, ", ") + ")"
 	}
-	ready := max(0, o.Messages.Ready-o.DeadLetters)
-	if o.Messages.Waiting != nil {
-		ready = *o.Messages.Waiting
-	}
 	lines.line("%s, %s; %d ready, %d unacked, %d delayed%s, %s; memory %s of %s%s", counted(o.Queues, "queue"),
-		counted(o.Consumers, "consumer"), ready, o.Messages.Unacked, o.Messages.Delayed, ofDelayed,
+		counted(o.Consumers, "consumer"), o.Messages.Waiting, o.Messages.Unacked, o.Messages.Delayed, ofDelayed,
 		counted(o.DeadLetters, "dead letter"), formatBytes(o.Memory.Used), formatBytes(o.Memory.Limit), p.disk())
 	if o.Offsite != nil {
 		lines.line("%v", o.Offsite)

@@ -30,7 +30,7 @@ func (c Call) ReserveStop(at string, deadline time.Time) error {
 // when the node has no replicas left and has shut its broker down. It retries after a refusal, since another node may be restarting.
 func (c Call) LeaveCluster(at string, mostVoters int, deadline time.Time) error {
 	return c.withOwnNode(at, func(client *call, api *apiClient, v clusterView) error {
-		if v.Voters == nil || *v.Voters == 0 {
+		if v.Voters == 0 {
 			return c.Print("this node has not joined a cluster")
 		}
 		var obstacle error
@@ -69,7 +69,7 @@ func hasShutDown(err error) bool {
 // requestRemoval may be repeated. It succeeds if the node is on its way out already.
 func requestRemoval(api *apiClient, v clusterView, mostVoters int) error {
 	var err error
-	if *v.Voters > mostVoters {
+	if v.Voters > mostVoters {
 		err = api.call(http.MethodPut, "/cluster/voters", nil, fmt.Appendf(nil, `{"voters":%d}`, mostVoters), nil)
 	}
 	if err == nil {

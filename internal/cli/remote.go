@@ -159,7 +159,7 @@ func (conn *connection) answers(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
 	_, err := conn.b.QueueStatsContext(ctx, bourse.ParkingQueue)
-	return err == nil || errors.Is(err, bourse.ErrNotFound) // from an earlier release that is in no cluster yet
+	return err == nil
 }
 
 // run calls f with the broker, and cancels f if the connection is lost.

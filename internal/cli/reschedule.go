@@ -51,9 +51,6 @@ func reschedule(c *call) error {
 	return c.changing(check, func(api *apiClient) error {
 		var moved struct{ Due string }
 		err := api.call(http.MethodPost, "/queues/-/jobs/-/reschedule", ofJob(queue, id), body, &moved)
-		if errors.Is(err, errNoRoute) { // the check has shown that the address is right
-			return fmt.Errorf("%s is of an earlier release, which cannot reschedule a job", api.where)
-		}
 		if err != nil {
 			return err
 		}

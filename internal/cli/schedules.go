@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"errors"
-	"fmt"
 	"net/http"
 	"net/url"
 	"strings"
@@ -62,9 +60,6 @@ func (c *call) controlSchedule(action string, result any, report func(name strin
 	check := func(api *apiClient) (bool, error) { return true, api.get("/schedules/-", query, new(struct{})) }
 	return c.changing(check, func(api *apiClient) error {
 		err := api.call(http.MethodPost, "/schedules/-/"+action, query, nil, result)
-		if errors.Is(err, errNoRoute) { // the check has shown that the address is right
-			return fmt.Errorf("%s is of an earlier release, which cannot %s a schedule", api.where, action)
-		}
 		if err != nil {
 			return err
 		}

@@ -54,9 +54,6 @@ func sendSignal(c *call) error {
 		query := ofJob(queue, id)
 		query.Set("signal", name)
 		err := api.call(http.MethodPost, "/queues/-/jobs/-/signals/-", query, value, nil)
-		if errors.Is(err, errNoRoute) { // the check has shown that the address is right
-			return fmt.Errorf("%s is of an earlier release, which has no signals", api.where)
-		}
 		if err != nil {
 			return err
 		}

@@ -5,7 +5,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -126,11 +125,4 @@ func TestSignalInput(t *testing.T) {
 	p.fails("-string needs VALUE", append(send, "-string", "-file", file)...)
 	p.fails("ValueBytesLimit", append(send, strings.Repeat("x", durable.ValueBytesLimit))...)
 	require.Empty(t, p.signalOf("later", "refused"))
-
-	h := admin.Handler(p.b, admin.Options{BehindLogin: true})
-	p.at = served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r.URL.Path = strings.Replace(r.URL.Path, "signals", "unknown", 1)
-		h.ServeHTTP(w, r)
-	}))
-	p.fails("earlier release", append(send, "1")...)
 }

@@ -119,8 +119,6 @@ func (b *Broker) noteEndOfHistory(ctx context.Context, before *topology.Topology
 	return nil
 }
 
-func (b *Broker) NeedLargeValues(context.Context) error { return nil }
-
 // eraseCorruptHistory is called when a backup or a compaction has failed. History must not stop those for as long as its window lasts. It
 // reports whether it has erased the history of some jobs.
 func (b *Broker) eraseCorruptHistory(ctx context.Context, failure error) bool {

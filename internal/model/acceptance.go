@@ -6,11 +6,11 @@ import "github.com/boursemq/bourse/internal/wire"
 type Acceptance struct {
 	Duplicate bool // all its queues knew its id
 	// AddedTo has queues with Dedup.UntilDone or UntilStarted in which the publish has become a new message. A queue may be missing although
-	// it has added the message: after a resend or a wait for room, and while an earlier release takes part.
+	// it has added the message: after a resend or a wait for room.
 	AddedTo []QueueID
 }
 
-// The first byte of an encoded Acceptance. An earlier release takes any byte for acceptedDuplicate, and must not be sent acceptedAdded.
+// The first byte of an encoded Acceptance.
 const (
 	acceptedAdded byte = iota // the queues follow
 	acceptedDuplicate

@@ -25,7 +25,7 @@ type JournalWrite struct {
 	Wait  time.Duration // for how long the job is suspended at most; 0: not at all
 	Job   JobRef
 
-	// Extended must be Kind.Extended(). A server of an earlier release refuses the field as unsupported, but the kind only as invalid.
+	// Extended must be Kind.Extended().
 	Extended   bool
 	Occurrence int  // of a failure: how many failures of the step precede it
 	Resets     bool // storing this failure resets the failures of the job

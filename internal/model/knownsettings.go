@@ -1,33 +1,16 @@
 package model
 
-import (
-	"slices"
-
-	"github.com/boursemq/bourse/engine"
-)
+import "slices"
 
 // Known says which settings a peer of another release knows.
 type Known struct {
-	Through engine.Feature // it knows the settings without a Tag that came with this feature or before
-	Tags    []uint64
+	Tags []uint64 // every peer knows the settings without a Tag
 
 	SkipsByDefault bool // it sends CatchUpSkip for a schedule without a policy too
 }
 
-var featuresByAge = engine.Features()
-
-// HasFeature reports whether f is Through or older.
-func (k Known) HasFeature(f engine.Feature) bool {
-	return slices.Index(featuresByAge, f) <= slices.Index(featuresByAge, k.Through)
-}
-
 // Lacks reports whether the peer does not know s.
-func (k Known) Lacks(s *Setting) bool {
-	if s.Tag != 0 {
-		return !slices.Contains(k.Tags, s.Tag)
-	}
-	return s.Since != "" && !k.HasFeature(s.Since)
-}
+func (k Known) Lacks(s *Setting) bool { return s.Tag != 0 && !slices.Contains(k.Tags, s.Tag) }
 
 // All reports whether the peer knows every setting.
 func (k Known) All() bool {

@@ -82,7 +82,7 @@ func TestEveryFieldIsClassified(t *testing.T) {
 			continue
 		}
 		require.EqualValues(t, i-untagged+1, s.Tag, "%s needs the next Tag", s.Name)
-		require.True(t, model.Known{Through: s.Since}.HasFeature(engine.FeatureTaggedState), "%s needs Since", s.Name)
+		require.NotEmpty(t, s.Since, "%s needs Since", s.Name)
 		require.NotEmpty(t, s.AMQP+s.NoAMQP, "%s needs AMQP or NoAMQP", s.Name)
 		require.True(t, fieldOf(new(model.Settings{}.WithDefaults()), s.Name).IsZero(), "a default of %s would change old queues", s.Name)
 		hasOff := slices.ContainsFunc(model.QueueSettings, func(o model.Setting) bool { return o.Outer() == s.Outer() && o.Off != nil })
@@ -196,11 +196,13 @@ func TestATaggedStructIsOneSetting(t *testing.T) {
 }
 
 func TestCompleteRestoresWhatViewHides(t *testing.T) {
-	tagged.Concurrency(t)
+	old := tagged.All()
+	for _, name := range []string{"StrictLimits", "ZeroMessages", "QuorumPriorities", "GroupMaxMessages", "Concurrency"} {
+		tagged.Setting(t, name, nil, nil)
+	}
 	have := model.Settings{
 		StrictLimits: true, ZeroMessages: true, Overflow: model.DropHead, QuorumPriorities: true, GroupMaxMessages: 3, Concurrency: 4,
 	}.WithDefaults()
-	old := model.Known{Through: engine.FeatureAMQP}
 	require.False(t, old.All())
 	require.True(t, tagged.All().All())
 	seen := old.View(have)

@@ -5,11 +5,9 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
-	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Extended routing is hashing a header or a property, delayed exchanges, weight factors, and variants of bindings. A cluster or a client
-// without engine.FeatureAMQPParity does not know it.
+// Extended routing is hashing a header or a property, delayed exchanges, weight factors, and variants of bindings.
 
 // HashOrDelayField returns the name of a field of d that needs engine.FeatureAMQPParity, or "" if none is set.
 func (d Exchange) HashOrDelayField() string {
@@ -63,96 +61,4 @@ func (t *Table) HasExtendedRouting() bool {
 		}
 	}
 	return false
-}
-
-// AppendEarlierExchanges is AppendExchanges without the fields of this file.
-func (t *Table) AppendEarlierExchanges(dst []byte) []byte {
-	dst = wire.AppendUvarint(dst, uint64(btree.Len(t.exchanges)-1))
-	for d := range t.Exchanges {
-		dst = d.withHashAndDelayOf(Exchange{}).AppendTo(dst)
-	}
-	return dst
-}
-
-func (d Exchange) withHashAndDelayOf(other Exchange) Exchange {
-	d.HashHeader = other.HashHeader
-	d.HashProperty = other.HashProperty
-	d.Delayed = other.Delayed
-	return d
-}
-
-// CompleteExchange returns d with the fields that AppendEarlierExchanges leaves out of the exchange of that name and kind.
-func (t *Table) CompleteExchange(d Exchange) Exchange {
-	have, ok := t.Exchange(d.Name)
-	if !ok || have.Kind != d.Kind || d.HashOrDelayField() != "" {
-		return d
-	}
-	return d.withHashAndDelayOf(have)
-}
-
-// AppendEarlierBindings is AppendBindings without WeightFactor and variants. Bindings that differ only in those become one.
-func (t *Table) AppendEarlierBindings(dst []byte) []byte {
-	var all []byte
-	count := uint64(0)
-	for b := range t.eachPlainBinding {
-		all = appendBinding(all, &b.Binding, b.identity)
-		count++
-	}
-	return append(wire.AppendUvarint(dst, count), all...)
-}
-
-// EarlierNeedsAMQP is NeedsAMQP for what AppendEarlierExchanges and AppendEarlierBindings write. Of bindings that become one, only the
-// first keeps its Note.
-func (t *Table) EarlierNeedsAMQP() bool {
-	for d := range t.Exchanges {
-		if d.AMQPField() != "" {
-			return true
-		}
-	}
-	for b := range t.eachPlainBinding {
-		if b.Note != "" {
-			return true
-		}
-	}
-	return false
-}
-
-func (t *Table) eachPlainBinding(yield func(binding) bool) {
-	var last binding
-	for b := range t.eachBinding {
-		plain := t.plain(b)
-		if compareBinding(&last, &plain) != 0 && !yield(plain) {
-			return
-		}
-		last = plain
-	}
-}
-
-// plain returns b without WeightFactor, and not as a variant.
-func (t *Table) plain(b *binding) binding {
-	plain := *b
-	plain.WeightFactor = 0
-	if t.isVariant(b) {
-		plain.identity = ""
-	}
-	return plain
-}
-
-// BindingsSeenAs returns the bindings that AppendEarlierBindings writes as d. If d itself exists, it is the first.
-func (t *Table) BindingsSeenAs(d Binding) (found []Binding) {
-	ex, ok := t.exchange(d.Exchange)
-	if !ok {
-		return nil
-	}
-	seen := newBinding(d, ex.Kind, 0)
-	btree.AscendGreaterOrEqual(ex.bindings, seen, func(b *binding) bool {
-		if compareBinding(new(t.plain(b)), seen) != 0 {
-			return false
-		}
-		whole := b.Binding
-		whole.Headers = b.headers()
-		found = append(found, whole)
-		return true
-	})
-	return found
 }

@@ -16,7 +16,7 @@ const (
 	MaxExchangeHops = 64       // exchanges visited by one publish, over bindings and alternates
 	MaxExchanges    = 10_000   // of a broker
 	MaxBindings     = 100_000  // of a broker
-	MaxBindingBytes = 64 << 20 // of all bindings of a broker, encoded; in the data of earlier versions there may be more
+	MaxBindingBytes = 64 << 20 // of all bindings of a broker, encoded; stored data may have more
 	MaxWeight       = 100      // of a binding to a ConsistentHash exchange
 	MaxWeightFactor = 1 << 24  // of such a binding
 	MaxNoteBytes    = 4 << 10  // of the note of a declaration

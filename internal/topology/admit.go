@@ -17,7 +17,7 @@ import (
 // the new declarations together exceed limits or route.MaxBindingBytes. Other faults in ds are found when they are declared.
 //
 // The machine still applies the limits, because t may be out of date and other declarations may be in flight. It does not apply
-// MaxBindingBytes, because the logs of earlier versions may hold more.
+// MaxBindingBytes, because old logs may hold more.
 func (t *Topology) Admit(limits Limits, ds []model.Declaration) ([]model.Declaration, error) {
 	return t.admit(limits.WithDefaults(), route.MaxBindingBytes, ds)
 }

@@ -1,6 +1,8 @@
 package topology
 
 import (
+	"slices"
+
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
@@ -19,7 +21,7 @@ import (
 // with the fields as package model encodes them. Everything is in the one order it can have,
 // so equal topologies have equal encodings, whatever their history.
 //
-// The version is 2 if a field that came with engine.FeatureAMQP is set, so that earlier releases report newer data, and not corruption.
+// The version is the lowest that can hold the topology. It is 2 if a field that came with engine.FeatureAMQP is set.
 // It is 3 with a field of engine.FeatureAMQPParity, or a delay queue, and 4 with a field of engine.FeatureTenants. It is 5 with
 // any tagged setting, so a new one needs no new version, with Schedule.SkipIfUnfinished, and after an update of ParkingQueue.
 const (
@@ -41,48 +43,43 @@ func (t *Topology) AppendFor(dst []byte, client model.Known) []byte {
 	if client.All() {
 		return t.AppendTo(dst)
 	}
-	if !client.HasFeature(engine.FeatureTaggedState) {
-		t = t.withOriginalParking().ViewSchedules(func(s *model.Schedule) { s.SkipIfUnfinished = false })
+	return t.appendView(dst, client.View)
+}
+
+// Complete is the inverse of AppendFor: it returns the declarations of a client with the settings that the client does not know, whose zero
+// values do not mean that they should be cleared. It leaves ds unchanged.
+func (t *Topology) Complete(client model.Known, ds []model.Declaration) []model.Declaration {
+	all := slices.Clone(ds)
+	for i, d := range ds {
+		if sent, ok := d.(model.Settings); ok {
+			have, _ := t.Named(sent.Name)
+			all[i] = client.Complete(sent, have.Settings)
+		}
 	}
-	return t.appendView(dst, view{settings: client.View, extended: client.HasFeature(engine.FeatureAMQPParity)})
+	return all
 }
 
-// view is the part of a topology that an encoding holds.
-type view struct {
-	settings func(model.Settings) model.Settings
-	extended bool // it has delay queues, and the fields of exchanges and bindings that came with engine.FeatureAMQPParity
-}
+// view returns the part of a queue's settings that an encoding holds.
+type view func(model.Settings) model.Settings
 
-var wholeView = view{settings: func(d model.Settings) model.Settings { return d }, extended: true}
+func wholeView(d model.Settings) model.Settings { return d }
 
 func (t *Topology) appendView(dst []byte, v view) []byte {
 	dst = wire.AppendUvarint(append(dst, t.version(v)), uint64(t.nextID))
-	if v.extended {
-		dst = t.AppendBindings(t.appendQueues(t.AppendExchanges(dst), v))
-	} else {
-		dst = t.AppendEarlierBindings(t.appendQueues(t.AppendEarlierExchanges(dst), v))
-	}
+	dst = t.AppendBindings(t.appendQueues(t.AppendExchanges(dst), v))
 	return t.appendSchedules(dst)
 }
 
 func (t *Topology) appendQueues(dst []byte, v view) []byte {
-	count := uint64(0)
+	dst = wire.AppendUvarint(dst, uint64(btree.Len(t.queueNames)))
 	for q := range t.Queues {
-		if v.extended || !q.IsDelayQueue() {
-			count++
-		}
-	}
-	dst = wire.AppendUvarint(dst, count)
-	for q := range t.Queues {
-		if v.extended || !q.IsDelayQueue() {
-			dst = v.settings(q.Settings).AppendTo(wire.AppendUvarint(dst, uint64(q.ID)))
-			dst = t.appendOwner(t.appendRevision(dst, q.ID, v), q)
-		}
+		dst = v(q.Settings).AppendTo(wire.AppendUvarint(dst, uint64(q.ID)))
+		dst = t.appendOwner(t.appendRevision(dst, q.ID, v), q)
 	}
 	return dst
 }
 
-// NeedsTaggedState reports whether only releases with engine.FeatureTaggedState can read t.
+// NeedsTaggedState reports whether the encoding of t has the version for tagged settings.
 func (t *Topology) NeedsTaggedState() bool { return t.version(wholeView) >= topologyVersionTagged }
 
 // version returns the lowest version that can hold v. The settings with which a queue was first declared count too.
@@ -92,9 +89,7 @@ func (t *Topology) version(v view) byte {
 	}
 	version := byte(topologyVersion)
 	for q := range t.Queues {
-		if v.extended || !q.IsDelayQueue() {
-			version = max(version, versionFor(v.settings(q.Settings)), versionFor(v.settings(t.Declared(q))))
-		}
+		version = max(version, versionFor(v(q.Settings)), versionFor(v(t.Declared(q))))
 	}
 	for def := range t.Schedules {
 		if def.SkipIfUnfinished {
@@ -105,19 +100,12 @@ func (t *Topology) version(v view) byte {
 		}
 	}
 	switch {
-	case version < topologyVersionRabbitMQ && v.extended && t.HasExtendedRouting():
+	case version < topologyVersionRabbitMQ && t.HasExtendedRouting():
 		return topologyVersionRabbitMQ
-	case version < topologyVersionAMQP && t.needsAMQP(v):
+	case version < topologyVersionAMQP && t.NeedsAMQP():
 		return topologyVersionAMQP
 	}
 	return version
-}
-
-func (t *Topology) needsAMQP(v view) bool {
-	if v.extended {
-		return t.NeedsAMQP()
-	}
-	return t.EarlierNeedsAMQP()
 }
 
 func versionFor(d model.Settings) byte {

@@ -11,31 +11,26 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Goal: a topology has a newer version only if it needs one, and clients of earlier releases get what they can read.
+// Goal: a topology has a newer version only if it needs one, and a client gets only the settings that it knows.
 
 func TestEachClientGetsWhatItCanRead(t *testing.T) {
+	older := tagged.All()
 	tagged.Concurrency(t)
-	steps := []struct {
-		client model.Known
-		queue  model.Settings
-	}{
-		{model.Known{Through: engine.FeaturePlacement}, model.Settings{Name: "q"}},
-		{model.Known{Through: engine.FeatureAMQP}, model.Settings{Name: "q", Note: "n"}},
-		{model.Known{Through: engine.FeatureAMQPParity}, model.Settings{Name: "q", Note: "n", StrictLimits: true}},
-		{model.Known{Through: engine.FeatureTenants}, model.Settings{Name: "q", Note: "n", StrictLimits: true, GroupMaxMessages: 7}},
-		{tagged.All(), model.Settings{Name: "q", Note: "n", StrictLimits: true, GroupMaxMessages: 7, Concurrency: 3}},
-	}
 	// After an update, the settings of the first declaration still decide the version.
 	cleared := func(before *Topology) *Topology {
 		after, _, err := before.Update(model.Settings{Name: "q", MaxRetries: 1})
 		require.NoError(t, err)
 		return after
 	}
-	whole := declared(t, steps[len(steps)-1].queue)
-	for i, step := range steps {
-		want := declared(t, step.queue)
+	for i, q := range []model.Settings{
+		{Name: "q"}, {Name: "q", Note: "n"}, {Name: "q", StrictLimits: true}, {Name: "q", GroupMaxMessages: 7}, {Name: "q", MaxCrashes: 3},
+	} {
+		want := declared(t, q)
+		q.Concurrency = 3
+		whole := declared(t, q)
+		require.Equal(t, whole.AppendTo(nil), whole.AppendFor(nil, tagged.All()))
 		for from, want := range map[*Topology]*Topology{whole: want, cleared(whole): cleared(want)} {
-			encoded := from.AppendFor(nil, step.client)
+			encoded := from.AppendFor(nil, older)
 			require.EqualValues(t, i+1, encoded[0])
 			require.Equal(t, want.AppendTo(nil), encoded)
 			back, err := Decode(encoded)

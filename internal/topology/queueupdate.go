@@ -76,7 +76,7 @@ func (t *Topology) appendRevision(dst []byte, id model.QueueID, v view) []byte {
 	change, ok := btree.Find(t.updated, updated{id: id})
 	dst = wire.AppendUvarint(dst, change.revision)
 	if ok {
-		dst = v.settings(change.declared).AppendTo(dst)
+		dst = v(change.declared).AppendTo(dst)
 	}
 	return dst
 }
@@ -94,29 +94,6 @@ func (t *Topology) decodeRevision(r *wire.Reader, def *model.QueueDef) {
 		return
 	}
 	btree.ReplaceOrInsert(t.updated, change)
-}
-
-// withOriginalParking returns t as if ParkingQueue had never been updated, for a client that would take an update for corruption.
-func (t *Topology) withOriginalParking() *Topology {
-	if t.Revision(model.ParkingID) == 0 {
-		return t
-	}
-	// The goroutines of all clients share t, and cloning a tree writes to it. So the trees that the encoding reads are built anew.
-	next := *t
-	next.queueNames = newQueueNames()
-	next.queueIDs = newQueueIDs()
-	next.transients = newQueueIDs()
-	next.updated = newUpdated()
-	for q := range btree.All(t.queueNames) {
-		next.put(q.value)
-	}
-	next.put(&model.QueueDef{ID: model.ParkingID, Settings: model.ParkingSettings()})
-	for u := range btree.All(t.updated) {
-		if u.id != model.ParkingID {
-			btree.ReplaceOrInsert(next.updated, u)
-		}
-	}
-	return &next
 }
 
 // Seal names a queue at the revision at which a conditional deletion seals it, see machine.AppendSeal.

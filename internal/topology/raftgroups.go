@@ -47,9 +47,9 @@ type Grouping struct {
 	// Replicas is the default of Settings.Replicas. It is 0 if every node stores every group, in which case any queues may share a group.
 	Replicas int
 	// PerNode says that MaxGroups is a default by the size of the cluster, and not a limit that the user has set. Each value of Replicas may
-	// then have that many groups, and a sharded queue a group for each shard. Releases before machine.RulesOutages cannot read it.
+	// then have that many groups, and a sharded queue a group for each shard. It needs machine.RulesOutages.
 	PerNode bool
-	// Local makes the exclusive queues local. Releases before machine.RulesResilience cannot read it.
+	// Local makes the exclusive queues local. It needs machine.RulesResilience.
 	Local bool
 }
 

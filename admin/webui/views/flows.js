@@ -17,9 +17,8 @@ const attentions = new Map([
   ["no_consumer", ["no consumer", "error"]],
 ]);
 
-// isHeld says whether a flow cannot end until a dead step is replayed. A broker of an earlier release reports no attention.
-export const isHeld = (flow) => flow.attention === "replay" ||
-  (!flow.recoverable && !flow.outcome && flow.state === "running" && flow.on_dead === "wait" && flow.counts.dead > 0 && !flow.stopping);
+// isHeld says whether a flow cannot end until a dead step is replayed.
+export const isHeld = (flow) => flow.attention === "replay";
 
 function attentionBadge(flow) {
   const words = attentions.get(isHeld(flow) ? "replay" : flow.attention);

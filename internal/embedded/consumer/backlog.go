@@ -89,7 +89,6 @@ func (c *Consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
 	b.Buffered = from.buffered()
 	b.Deliverable = v.deliverable
 	b.Unacked = v.unacked
-	b.Opens = v.rateOpens
 	b.Grouped = v.grouped
 	return b, true
 }

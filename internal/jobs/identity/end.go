@@ -55,5 +55,5 @@ func (e End) Key(key []byte) []byte {
 // FinalKey is End.Key for whichever end is Final.
 func FinalKey(key []byte) []byte { return Digest("", "final end", string(key)) }
 
-// AnyEndKey returns the key of the record which says that some End.Key is recorded. The release cede82f7 writes neither.
+// AnyEndKey returns the key of the record which says that some End.Key is recorded. Old records have neither.
 func AnyEndKey(key []byte) []byte { return Digest("", "any end", string(key)) }

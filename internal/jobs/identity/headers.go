@@ -27,7 +27,7 @@ func IsStep(m *model.Message) bool {
 }
 
 // AsCopy returns the headers with which m is published. Only a flow makes steps, so a message that looks like one is a copy. It loses
-// model.FlowHeader, and thereby the keys of the step, also for a worker of the release cede82f7. It keeps the run, and so its OnceKey.
+// model.FlowHeader, and thereby the keys of the step. It keeps the run, and so its OnceKey.
 func AsCopy(m *model.Message) map[string]any {
 	if !IsStep(m) {
 		return m.Headers

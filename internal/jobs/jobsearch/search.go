@@ -268,7 +268,7 @@ func (s *Search) read(ctx context.Context, req backend.JobSearch) (backend.Found
 		found, err := s.Backend.SearchJobs(ctx, req)
 		kept := 0
 		surplus := slices.IndexFunc(found.Jobs, func(j backend.Job) bool {
-			if !s.Filter.MatchesText(&j) || s.Keep != nil && !s.Keep(&j) {
+			if s.Keep != nil && !s.Keep(&j) {
 				return false
 			}
 			found.Jobs[kept] = j

@@ -161,7 +161,7 @@ func reasonOf(f *model.FlowStatus, s *model.StepStatus) Reason {
 	if f.Recoverable && failed && !optional {
 		return Retryable
 	}
-	switch max(f.Outcome, f.State) { // the server of an earlier release sends no outcome
+	switch max(f.Outcome, f.State) {
 	case model.FlowRunning:
 	case model.FlowDone:
 		return Done

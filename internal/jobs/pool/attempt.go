@@ -56,7 +56,7 @@ func (u *Unacked) describeAttempt(s *backend.Settlement) {
 	} else if len(s.Note) <= model.MaxNoteBytes {
 		return
 	}
-	if queue := u.Consumer.Settings(); !queue.KeepsHistory() { // so a server of an earlier release never gets these fields
+	if queue := u.Consumer.Settings(); !queue.KeepsHistory() {
 		return
 	}
 	if notes.began != 0 {

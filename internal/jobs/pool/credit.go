@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/invariant"
@@ -24,15 +23,12 @@ type credit struct {
 	sub     *subscription
 	overlay bool
 
-	held        map[backend.Ticket]struct{} // unacked deliveries that went to a handler; guarded by pool.mu, like all fields before want
-	claims      int                         // free handlers that wait for a delivery from this queue
-	spare       int                         // credit for idle handlers, which the other queues offer too
-	backlog     int                         // deliverable messages without a claim or a turn, as of the last refresh
-	rateOpens   model.Instant               // when the Rate allows the next delivery, as of the last refresh; 0: now
-	requeueCost int                         // 1 if a requeued delivery counts against the Rate, else 0
-	eager       bool                        // spare covers every idle handler, not a fraction of them
-	polled      bool                        // spare stays 0, and idle handlers poll for a backlog instead
-	ahead       creditAhead                 // unused without a lookahead
+	held    map[backend.Ticket]struct{} // unacked deliveries that went to a handler; guarded by pool.mu, like all fields before want
+	claims  int                         // free handlers that wait for a delivery from this queue
+	spare   int                         // credit for idle handlers, which the other queues offer too
+	backlog int                         // deliverable messages without a claim or a turn, as of the last refresh
+	eager   bool                        // spare covers every idle handler, not a fraction of them
+	ahead   creditAhead                 // unused without a lookahead
 
 	want       atomic.Int32 // the prefetch; stored under pool.mu
 	claimed    atomic.Bool  // claims > 0; stored under pool.mu
@@ -64,14 +60,8 @@ func (c *credit) withheld() bool {
 
 func (c *credit) queueState() (backend.Backlog, bool) { return c.sub.Consumer.Backlog(c.overlay) }
 
-const (
-	// trustedBacklog is how many claims may be made before the state of the queue is read again.
-	trustedBacklog = 64
-	pollInterval   = 20 * time.Millisecond
-	// minPolledRefill is how long a Rate must take to refill its Burst for the queue to be polled. With a faster Rate, polling would lose
-	// more deliveries while the credit is on its way than requeuing the excess does.
-	minPolledRefill = 100 * time.Millisecond
-)
+// trustedBacklog is how many claims may be made before the state of the queue is read again.
+const trustedBacklog = 64
 
 // refreshLocked reads the state of the queue. It reports whether messages wait only for their message groups.
 func (c *credit) refreshLocked() (grouped bool) {
@@ -88,15 +78,8 @@ func (c *credit) refreshLocked() (grouped bool) {
 	case b.Unsynced:
 		c.backlog = min(c.backlog, 1)
 	}
-	c.rateOpens = b.Opens
 	// Without credit a NoWait message would be dead-lettered, and one for a consumer with priority would go to another consumer.
 	c.eager = c.p.subs == 1 || b.NoWait || c.p.w.Priority > 0
-	c.requeueCost = 0
-	c.polled = false
-	if b.Charged {
-		c.requeueCost = 1
-		c.polled = !c.eager && b.Refill >= minPolledRefill
-	}
 	return b.Grouped
 }
 
@@ -105,13 +88,6 @@ func (c *credit) precedes(other *credit) bool {
 	a, ok := c.queueState()
 	b, otherOK := other.queueState()
 	return ok && (!otherOK || a.Next.Before(&b.Next))
-}
-
-func (c *credit) nextPoll() time.Duration {
-	if c.rateOpens == 0 {
-		return pollInterval
-	}
-	return min(max(time.Duration(c.rateOpens-c.p.w.Clock.Now()), time.Millisecond), pollInterval)
 }
 
 // backloggedLocked reports whether a claim would bring a delivery. settling says that a delivery of c is about to be settled, which may

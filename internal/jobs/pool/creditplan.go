@@ -29,11 +29,6 @@ func (p *pool) planLocked(last *credit) {
 		case c.standby():
 		case c.sub.suspended.Load() || c.ahead.recalling.Load():
 			c.spare = 0
-		case c.polled:
-			c.spare = 0
-			if idle > 0 {
-				p.afterLocked(timerPoll, c.nextPoll(), nil)
-			}
 		case c.spare > idle:
 			surplus++
 		case c.eager:

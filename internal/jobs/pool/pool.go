@@ -69,7 +69,6 @@ type assigned struct {
 const (
 	timerStall = iota
 	timerTrim
-	timerPoll
 	timerResend
 	timerReview
 	poolTimers
@@ -349,9 +348,6 @@ func (p *pool) assignLocked(a *assigned) {
 // admitLocked starts an offered delivery for each idle handler. The others wait in the lookahead, or are excess.
 func (p *pool) admitLocked() {
 	n := min(p.free-p.claims, len(p.offered))
-	if n < len(p.offered) { // prefer those whose requeue would count against a Rate
-		slices.SortStableFunc(p.offered, func(a, b assigned) int { return b.from.requeueCost - a.from.requeueCost })
-	}
 	for _, a := range p.offered[:n] {
 		a.from.spare = max(a.from.spare-1, 0)
 		p.served++

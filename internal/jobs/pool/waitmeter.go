@@ -44,8 +44,8 @@ func (m *waitMeter) finishedLocked(p *pool, c *credit) {
 		m.skip--
 		return
 	}
-	// A Rate, or an fsync that the next message needs, would hold up a lookahead too.
-	if b, ok := c.queueState(); !ok || b.Deliverable == 0 || b.Charged || b.NextUnsynced {
+	// An fsync that the next message needs would hold up a lookahead too.
+	if b, ok := c.queueState(); !ok || b.Deliverable == 0 || b.NextUnsynced {
 		*m = waitMeter{skip: sampleJobs}
 		return
 	}

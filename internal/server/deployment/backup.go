@@ -26,7 +26,7 @@ import (
 //	vhosts/NAME/...   the same for each other virtual host, under the name of its directory
 //	PARTS             these prefixes in their order, one per line
 //
-// Releases and functions that know only the backup of one broker refuse the first file. PARTS comes last, so it is missing in an incomplete
+// Functions that know only the backup of one broker refuse the first file. PARTS comes last, so it is missing in an incomplete
 // archive.
 const (
 	headName  = "BACKUP"

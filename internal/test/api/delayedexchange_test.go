@@ -12,12 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
-	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -95,24 +91,4 @@ func TestDueMessagesWaitForAFullQueueInOrder(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestEarlierClientsReadTheTopology(t *testing.T) {
-	ds := []bourse.Declaration{
-		bourse.Exchange{Name: "x", Kind: bourse.ConsistentHash, HashHeader: "id", Delayed: true},
-		bourse.Queue{Name: "q", StrictLimits: true, ZeroMessages: true, Overflow: bourse.DropHead, QuorumPriorities: true},
-		bourse.Binding{Exchange: "x", Queue: "q", WeightFactor: 500}, bourse.Binding{Exchange: "x", Queue: "q"},
-	}
-	b := brokertest.Open(t, bourse.Options{}, ds...)
-	require.NoError(t, b.Update(t.Context(), bourse.Queue{Name: "q"}))
-	whole, err := backend.PartsOf(b).Backend.Topology(t.Context())
-	require.NoError(t, err)
-	_, err = topology.Decode(whole.AppendTo(nil))
-	require.NoError(t, err)
-	encoded := whole.AppendFor(nil, model.Known{Through: engine.FeatureAMQP})
-	require.Equal(t, byte(1), encoded[0])
-	earlier, err := topology.Decode(encoded)
-	require.NoError(t, err)
-	exchanges, bindings, _ := earlier.Size()
-	require.Equal(t, []int{1, 2, 1}, []int{exchanges, earlier.QueueCount(), bindings})
 }

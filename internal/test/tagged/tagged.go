@@ -35,7 +35,7 @@ func Setting(t testing.TB, name string, jobQueue, off any) {
 
 // All returns a peer that knows every setting.
 func All() model.Known {
-	known := model.Known{Through: engine.FeatureTenants}
+	var known model.Known
 	for _, s := range model.QueueSettings {
 		known.Tags = append(known.Tags, s.Tag)
 	}

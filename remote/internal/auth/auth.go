@@ -13,8 +13,7 @@
 //	check   4 bytes   CRC-32 of all before it, which tells a mistyped token from a wrong one
 //
 // The subject is the client's name. In a token that expires, a zero byte and the Unix time in decimal seconds follow, so the client key
-// covers the expiry. A client of an earlier release passes such a subject on as its name. A server of an earlier release would take it for
-// a name too, so these keys come from an HMAC key that it does not have.
+// covers the expiry. The keys of such tokens come from an HMAC key of their own.
 package auth
 
 import (

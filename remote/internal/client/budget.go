@@ -9,12 +9,11 @@ import (
 
 // share is the class of a call, which decides how much of the session's budget for calls it may use. Some calls block at the server until
 // consumers have made progress, so they must never use up the part that consumers need. Only the client enforces the shares, and the server
-// checks just the total, so this works with servers of every release.
+// checks just the total.
 //
 //	all calls                256 calls, 32 MiB
 //	  other than consuming   192 calls, 24 MiB
 //	    submitting           128 calls,  6 MiB
-//	    draining              32 calls
 //
 // As in protocol.Budget, a call of any size is admitted while the unanswered bytes are below the limit. The limit for submitting calls
 // leaves room for one more step of backend.MaxStepBodyBytes.
@@ -28,8 +27,6 @@ const (
 	consuming
 	// submitting calls add steps to a flow from outside, and block at the memory limit.
 	submitting
-	// draining calls wait for acks. Only a server without protocol.WatchDrain gets them.
-	draining
 )
 
 const (
@@ -37,33 +34,26 @@ const (
 	maxOtherBytes      = protocol.MaxRequestBytes * 3 / 4
 	maxSubmittingCalls = protocol.MaxCalls / 2
 	maxSubmittingBytes = 6 << 20
-	maxDrainingCalls   = protocol.MaxCalls / 8
 )
 
 // callShares counts the unanswered calls of each share.
 type callShares struct {
-	// slots has a semaphore for each share whose calls block at the server, and does not change. Thousands of callers may be waiting, and
-	// an answer wakes only the first of them, whereas Client.room would wake them all.
-	slots [draining + 1]chan struct{}
+	// slots is the semaphore of the submitting calls, and does not change. Thousands of callers may be waiting, and an answer wakes only
+	// the first of them, whereas Client.room would wake them all.
+	slots chan struct{}
 
 	other, submitted protocol.Budget // guarded by Client.mu
 }
 
-func newCallShares() callShares {
-	var s callShares
-	s.slots[submitting] = make(chan struct{}, maxSubmittingCalls)
-	s.slots[draining] = make(chan struct{}, maxDrainingCalls)
-	return s
-}
+func newCallShares() callShares { return callShares{slots: make(chan struct{}, maxSubmittingCalls)} }
 
-// takeSlot waits for a slot in the share of r, if that share has slots. If it returns nil, the caller must call freeSlot later.
+// takeSlot waits for a slot if r is a submitting call. If it returns nil, the caller must call freeSlot later.
 func (c *Client) takeSlot(ctx context.Context, r *request) error {
-	slots := c.shares.slots[r.share]
-	if slots == nil {
+	if r.share != submitting {
 		return nil
 	}
 	select {
-	case slots <- struct{}{}:
+	case c.shares.slots <- struct{}{}:
 		return nil
 	case <-c.closing:
 		return engine.ErrClosed
@@ -73,8 +63,8 @@ func (c *Client) takeSlot(ctx context.Context, r *request) error {
 }
 
 func (s *callShares) freeSlot(r *request) {
-	if slots := s.slots[r.share]; slots != nil {
-		<-slots
+	if r.share == submitting {
+		<-s.slots
 	}
 }
 

@@ -159,7 +159,7 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 
 func (c *Client) Resolve(ctx context.Context, queue string) (names []string, err error) {
 	err = c.retryWhileRefused(ctx, func() (err error) {
-		names, err = c.resolve(ctx, protocol.Resolving{Queue: queue, Check: true})
+		names, err = c.resolve(ctx, protocol.Resolving{Queue: queue})
 		return err
 	})
 	return names, err

@@ -238,10 +238,6 @@ func (c *Client) claimAll() {
 	if s == nil {
 		return
 	}
-	if !s.leases {
-		c.forgetCarried(errors.New("another server has taken over, and its release cannot continue sessions"))
-		return
-	}
 	k := &c.carrier
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -354,7 +350,7 @@ func (s *session) claimOnce(ctx context.Context, group []*consumer) ([]model.Tag
 
 // graceOf returns the grace of a consumer if the server has a use for it, and otherwise 0.
 func (s *session) graceOf(l backend.Listener) time.Duration {
-	if s.resumable || !slices.Contains(s.features, protocol.FeatureGrace) {
+	if s.resumable {
 		return 0
 	}
 	return backend.GraceOf(l)
@@ -389,7 +385,7 @@ func (d *consumer) claiming() protocol.Claiming {
 	return a
 }
 
-// claimed attaches d to s, and sends what the earlier servers may have missed or lost.
+// claimed attaches d to s, and sends what its former servers may have missed or lost.
 func (d *consumer) claimed(s *session, info *backend.ConsumerInfo, tags []uint64, states []model.TagState) {
 	c := d.c
 	d.settings.CompareAndSwap(nil, &info.Queue) // a relayed consumer has none yet, and needs them even if s has ended

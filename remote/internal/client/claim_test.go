@@ -3,6 +3,7 @@ package client
 import (
 	"math"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -27,7 +28,7 @@ func TestAClaimThatItsSessionHasNotOutlived(t *testing.T) {
 
 // Deliveries can precede the answer to a claim. If they fill the window, the server sends no more until it hears that they were taken.
 func TestAWindowThatIsTakenDuringAClaimIsReported(t *testing.T) {
-	s := &session{c: new(Client), link: link.New(func() {})}
+	s := &session{c: new(Client), link: link.New(func() {}, time.Minute, 0)}
 	s.c.Clock = clock.New(nil, nil)
 	s.c.leaseClock.init(nil)
 	s.validFor.Store(math.MaxInt64)

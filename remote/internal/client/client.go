@@ -63,7 +63,6 @@ type Client struct {
 	accepted     atomic.Bool  // a server has accepted this client at least once
 	consumerIDs  atomic.Uint64
 	hellos       atomic.Uint64 // for protocol.Hello.Attempt
-	largeValues  atomic.Bool   // NeedLargeValues has succeeded
 	topology     topologyCache
 	schedules    scheduleNames
 	shares       callShares

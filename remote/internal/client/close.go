@@ -9,7 +9,6 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -162,7 +161,7 @@ func (c *Client) Close() error {
 	}
 	if s != nil {
 		s.endConsumers(engine.ErrClosed) // first, so that every accepted ack precedes the bye
-		s.bye(link.Ordered)
+		s.bye()
 	}
 	c.endCarried()
 	c.running.Wait()

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -124,9 +123,8 @@ func (s *session) attachIn(ctx context.Context, a protocol.Attaching, to backend
 	if !s.relays {
 		a.Lease = model.ClientLease{}
 	}
-	if s.leases { // deliveries may come before the answer, which says whether it has a lease
-		d.lease = &lease{secret: s.secret, queue: a.Queue, options: a.Options, relayed: a.Lease}
-	}
+	// Deliveries may come before the answer, which says whether the consumer has a lease.
+	d.lease = &lease{secret: s.secret, queue: a.Queue, options: a.Options, relayed: a.Lease}
 	err := s.register(d)
 	if err == nil {
 		d.info, err = create(ctx, s, d, s.attachCall(to), a)
@@ -388,7 +386,7 @@ func (d *consumer) SetPrefetch(_ context.Context, overlay bool, n, window int32,
 	cmd := protocol.Command{Op: protocol.OpSetPrefetch, Settlement: s, Number: int64(n)}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if window > 0 && slices.Contains(d.s.features, protocol.Probe.Name) {
+	if window > 0 {
 		cmd.Op = protocol.OpSetWindow
 		cmd.Tag = uint64(window)
 	}
@@ -500,18 +498,12 @@ func (d *consumer) Drain(ctx context.Context) error {
 	return cmp.Or(d.Err(), err)
 }
 
-// awaitSettled waits until all deliveries are settled. The call counts as a watch or as a draining call, so that it cannot use up the
-// budget that the acks need.
+// awaitSettled waits until all deliveries are settled. The call counts as a watch, so that it cannot use up the budget that the acks need.
 func (d *consumer) awaitSettled(ctx context.Context) error {
-	return errorOf(repeat[protocol.None](ctx, d, repeatable{request: func(s *session) *request {
+	return errorOf(repeat[protocol.None](ctx, d, repeatable{request: func(*session) *request {
 		r := newCall(protocol.WatchDrain, protocol.Consumer{Consumer: d.id})
 		r.query = true
-		if slices.Contains(s.features, r.call) {
-			r.class = watching
-		} else {
-			r.call = protocol.Drain.Name
-			r.share = draining
-		}
+		r.class = watching
 		return r
 	}}))
 }

@@ -109,7 +109,7 @@ func (s *session) moveToLeader(ctx context.Context, queue string) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(holdTimeout, conn.welcome.Lease/4)) // nothing renews the new lease yet
 	defer cancel()
-	if slices.Contains(conn.welcome.Features, protocol.Locate.Name) && s.hold(ctx) { // an earlier release ignores NeedsLeader
+	if s.hold(ctx) {
 		select {
 		case s.moveTo <- conn:
 			<-s.done

@@ -8,29 +8,16 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/wire"
-	"github.com/boursemq/bourse/remote/internal/auth"
 	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// attempt dials one server and does the handshake. reached is true if the server has answered, even with a refusal.
-func (c *Client) attempt(ctx context.Context, t Target, hello protocol.Hello) (_ *connection, reached bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
-	defer cancel()
-	raw, err := dialTarget(ctx, t)
-	if err != nil {
-		return nil, false, err
-	}
-	return c.greet(ctx, raw, t, hello)
-}
-
-// dialTarget is the part of attempt that has no effect at the server.
+// dialTarget dials one server. That has no effect there until greet.
 func dialTarget(ctx context.Context, t Target) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
@@ -44,7 +31,7 @@ func dialTarget(ctx context.Context, t Target) (net.Conn, error) {
 	return raw, nil
 }
 
-// greet is the part of attempt that sends the hello. It closes raw after an error.
+// greet does the handshake, and closes raw after an error. reached is true if the server has answered, even with a refusal.
 func (c *Client) greet(ctx context.Context, raw net.Conn, t Target, hello protocol.Hello) (_ *connection, reached bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
@@ -72,21 +59,19 @@ func (c *Client) hello(needsReady, resume bool) protocol.Hello {
 		h.Name = token.Subject
 		h.Key = token.Key
 	}
-	h.Features = append(h.Features, protocol.FeaturePieces, protocol.JournalValue.Name, protocol.NeedSafeDefaults.Name)
+	h.Features = protocol.ClientFeatures()
 	h.Attempt = c.hellos.Add(1)
 	h.Host, _ = os.Hostname()
 	if len(os.Args) > 0 {
 		h.Program = filepath.Base(os.Args[0])
 	}
-	h.Features = append(h.Features, protocol.FeatureLeases, protocol.FeatureAddedTo, protocol.FeatureEarlyConfirms, protocol.FeatureStaleAt)
-	h.Features = append(h.Features, protocol.SettingFeatures()...)
 	if c.Operator {
 		h.Features = append(h.Features, protocol.FeatureOperator)
 	}
 	carries := c.dropping.Load() > 0 || c.carrier.carries()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !carries { // an earlier server would requeue what the client is about to claim
+	if !carries { // the answer waits for the end of the replaced session, which would delay the claims
 		h.Replaces = c.replaces
 	}
 	if c.session != nil && resume {
@@ -109,15 +94,8 @@ func exchangeHello(conn net.Conn, hello protocol.Hello) (w protocol.Welcome, err
 	}
 	r := wire.NewReader(body)
 	w, err = codec.Read[protocol.Welcome](&r)
-	switch {
-	case err != nil || kind != protocol.FrameWelcome || w.Refusal == nil && (w.Session == "" || w.Lease <= 0):
+	if err != nil || kind != protocol.FrameWelcome || w.Refusal == nil && (w.Session == "" || w.Lease <= 0) {
 		return w, errors.New("the answer is not that of a bourse server")
-	case w.Refusal == nil && w.Version != protocol.Version:
-		return w, errtext.Errorf("%w: the server needs protocol version %d, and this client has %d; upgrade the client",
-			protocol.ErrUnsupported, w.Version, protocol.Version)
-	case errors.Is(w.Refusal, protocol.ErrDenied) && auth.Expires(hello.Name) && !slices.Contains(w.Features, protocol.RenewToken.Name):
-		w.Refusal = errtext.Errorf("%w: the server does not know tokens that expire; upgrade it, or use a token without an expiry",
-			protocol.ErrUnsupported)
 	}
-	return w, nil
+	return w, w.CheckRelease()
 }

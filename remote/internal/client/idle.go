@@ -12,8 +12,7 @@ import (
 // are idle there is nothing to lose, so they wait only for a server that answers. Their calls stay queued, in case the connection returns.
 //
 // A consumer is busy from a delivery until the server reports that it has no unacked ones, which also means that all acks have arrived.
-// A pool gets that report after each change, and any other consumer with the next pong. A server of an earlier release sends only the
-// first kind.
+// A pool gets that report after each change, and any other consumer with the next pong.
 const (
 	// pingAfter is how long an idle caller waits before it pings the server, to tell a slow answer from a silent server.
 	pingAfter = 100 * time.Millisecond

@@ -54,7 +54,7 @@ func (c *Client) reportProblems(list func() []model.JobProblem) {
 		}
 		if changed || time.Since(sent) >= reportInterval {
 			if problems := list(); len(problems) > 0 || listed {
-				// After an error the server is too old for the call, or the client is closing or refused. Its own log has the problems.
+				// After an error the client is closing or refused. Its own log has the problems.
 				_, _ = query(c.ctx, c, protocol.ReportProblems, protocol.Problems{Problems: problems})
 				listed = len(problems) > 0
 				sent = time.Now()

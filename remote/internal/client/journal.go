@@ -16,11 +16,6 @@ func (d *consumer) OpenJournal(ctx context.Context, t backend.Ticket) (model.Ope
 }
 
 func (d *consumer) Record(ctx context.Context, t backend.Ticket, w model.JournalWrite) (model.JournalEntry, error) {
-	if w.Kind == model.EntryStep && len(w.Value) > model.MaxValueBytes { // an earlier server would not say why it refuses
-		if err := d.c.NeedLargeValues(ctx); err != nil {
-			return model.JournalEntry{}, err
-		}
-	}
 	args := protocol.Recording{Consumer: d.id, Ticket: t, Write: w}
 	entry, suspended, err := deliveryCall(ctx, d, t, w.MayEndDelivery(), protocol.Record, args)
 	if suspended {

@@ -19,12 +19,7 @@ func (s *session) renew(sent time.Duration) {
 }
 
 // pingInterval leaves 0.65 of the lease when a server goes just before a ping. That is enough for a deploy of half a lease, and a claim.
-func (s *session) pingInterval() time.Duration {
-	if s.leases {
-		return s.lease / 10
-	}
-	return s.lease / 5
-}
+func (s *session) pingInterval() time.Duration { return s.lease / 10 }
 
 // wakeChecks is how often per lease a client with consumers looks at its clock. No timer fires when a suspended machine wakes up.
 const wakeChecks = 40
@@ -35,7 +30,7 @@ func (s *session) expired() bool { return int64(s.c.leaseClock.now()) >= s.valid
 // expiry has a bye, because the connection of a process that was suspended is still open. On a Unix socket the server would take its end
 // for the death of the process.
 func (s *session) expiry() ending {
-	return ending{cause: leaseExpiry(s.lease), bye: s.leases, releases: true}
+	return ending{cause: leaseExpiry(s.lease), bye: true, releases: true}
 }
 
 func leaseExpiry(lease time.Duration) error {
@@ -72,15 +67,13 @@ func (s *session) tick() {
 		s.rest.Store(true)
 		s.flush()
 	}
-	switch overdue := time.Duration(s.validFor.Load())-now < s.lease/2; {
+	switch {
 	case c.SameHost:
 		s.renew(now)
 	case !s.resumable || c.connErr != nil:
 	case s.link.Silence() > s.maxSilence() && time.Since(s.conn.sent) > s.maxSilence():
 		c.setConnErrLocked(s.silence())
 		closeConn(s.conn.Conn)
-	case overdue && !s.link.Paced() && s.link.Silence() < s.lease/3 && !s.probing.Swap(true):
-		go s.probe(s.conn.target) // ends within attemptTimeout or with Close; nothing waits for it
 	}
 	wait := min(s.nextPing, time.Duration(s.validFor.Load())) - now
 	if c.Suspended != nil && s.hasConsumers() {
@@ -111,26 +104,5 @@ func (s *session) pong(p *protocol.Pong) {
 	s.health = p.Health
 	if p.Run.ID != 0 {
 		c.broker.identity.Run = p.Run
-	}
-}
-
-// probe renews the lease over a second connection, while a ping or its pong is stuck behind a large message on a slow link. That happens
-// only with a server without protocol.FeaturePieces. Arriving bytes do not prove that the lease is valid, since the server may have written
-// them long ago.
-func (s *session) probe(at Target) {
-	defer s.probing.Store(false)
-	c := s.c
-	hello := c.hello(false, false)
-	hello.Probes = s.secret
-	hello.Replaces = ""
-	conn, _, err := c.attempt(c.ctx, at, hello)
-	if err != nil {
-		return
-	}
-	closeConn(conn.Conn)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if conn.welcome.Session == s.secret && !s.expired() {
-		s.renew(c.leaseClock.when(conn.sent) - conn.welcome.Silence)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// classOfLocked says whether r may overtake earlier requests, see protocol.FeaturePieces. r is already counted in its budget. If that is
+// classOfLocked says whether r may overtake earlier requests, see protocol.IsPrompt. r is already counted in its budget. If that is
 // full, r keeps its place, since the server would otherwise find no room for a request that r has overtaken.
 func (s *session) classOfLocked(r *request) link.Class {
 	switch {
@@ -26,7 +26,7 @@ type autoExtender interface{ AutoExtends() bool }
 
 // attachCall returns the call that attaches a consumer with that listener.
 func (s *session) attachCall(to backend.Listener) protocol.Call[protocol.Attaching, backend.ConsumerInfo] {
-	if x, ok := to.(autoExtender); ok && x.AutoExtends() && s.link.Paced() {
+	if x, ok := to.(autoExtender); ok && x.AutoExtends() {
 		return protocol.AttachExtending
 	}
 	return protocol.Attach

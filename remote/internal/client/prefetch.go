@@ -262,9 +262,6 @@ func (d *consumer) ExtendWaiting(by time.Duration, limit model.Instant) {
 			d.commandLocked(protocol.Command{Op: protocol.OpExtend, Settlement: backend.Settlement{Ticket: got.Ticket, Pause: by}})
 		}
 	}
-	// The server holds back deliveries while this buffer is full. It also does on a slow link, but only a paced one lets this command
-	// take effect in time.
-	if d.s.link.Paced() || !d.credit && d.first < len(d.waiting) {
-		d.commandLocked(protocol.Command{Op: protocol.OpExtendWaiting, Settlement: backend.Settlement{Pause: by}, Number: int64(limit)})
-	}
+	// The server holds back deliveries while this buffer is full, and on a slow link.
+	d.commandLocked(protocol.Command{Op: protocol.OpExtendWaiting, Settlement: backend.Settlement{Pause: by}, Number: int64(limit)})
 }

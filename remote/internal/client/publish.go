@@ -218,14 +218,14 @@ func (p *batchItem) answered(_ *request, result []byte, err error) {
 }
 
 func (c *Client) PublishBatch(ctx context.Context, ms []model.Message) []error {
-	if _, errs := c.publishBatch(ctx, ms, false); cmp.Or(errs...) != nil {
+	if _, errs := c.publishBatch(ctx, ms); cmp.Or(errs...) != nil {
 		return errs
 	}
 	return nil
 }
 
 func (c *Client) Submit(ctx context.Context, ms []model.Message) []backend.Submitted {
-	items, errs := c.publishBatch(ctx, ms, true)
+	items, errs := c.publishBatch(ctx, ms)
 	all := make([]backend.Submitted, len(ms))
 	for i := range all {
 		p := &items[i]
@@ -237,7 +237,7 @@ func (c *Client) Submit(ctx context.Context, ms []model.Message) []backend.Submi
 	return all
 }
 
-func (c *Client) publishBatch(ctx context.Context, ms []model.Message, reports bool) ([]batchItem, []error) {
+func (c *Client) publishBatch(ctx context.Context, ms []model.Message) ([]batchItem, []error) {
 	ctx = c.guard.Shield(ctx)
 	items, started := make([]batchItem, len(ms)), make([]*request, 0, len(ms))
 	left, all := new(atomic.Int64), make(chan struct{})
@@ -248,7 +248,6 @@ func (c *Client) publishBatch(ctx context.Context, ms []model.Message, reports b
 		p.message = ms[i]
 		p.left = left
 		p.all = all
-		p.reports = reports
 		if err := c.start(ctx, &p.request); err != nil {
 			p.answered(nil, nil, err)
 		} else {

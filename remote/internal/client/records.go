@@ -21,18 +21,6 @@ func (c *Client) EraseHistory(ctx context.Context, e backend.Erasure) error {
 	return err
 }
 
-// NeedLargeValues asks only until the answer is yes, so that a result can be set while the client has no connection.
-func (c *Client) NeedLargeValues(ctx context.Context) error {
-	if c.largeValues.Load() {
-		return nil
-	}
-	_, err := query(ctx, c, protocol.NeedLargeValues, protocol.None{})
-	if err == nil {
-		c.largeValues.Store(true)
-	}
-	return err
-}
-
 func (d *consumer) JournalValue(ctx context.Context, t backend.Ticket, handle string) (string, error) {
 	return deliveryQuery(ctx, d, t, protocol.JournalValue, protocol.Fetching{Consumer: d.id, Ticket: t, Handle: handle})
 }

@@ -41,7 +41,6 @@ type request struct {
 	call    string // "" for a publish
 	payload []byte // the arguments of a call, or the headers of a publish
 	query   bool   // the call changes nothing
-	reports bool   // its caller wants to know whether the publish was a duplicate
 	last    bool   // later requests are held back, see session.hold
 	bound   *session
 	origin  uint64 // of the data that it concerns, or 0; after the answer, of the broker that has answered
@@ -197,11 +196,6 @@ func (s *session) accepts(r *request) error {
 		return errtext.Errorf("%w bytes in one call: %d, and the server reads at most %d; split it", engine.ErrTooMany, r.bytes, s.maxFrame)
 	case r.call != "" && !slices.Contains(s.features, r.call):
 		return errtext.Errorf("%w: the server does not know the call %q; upgrade it", protocol.ErrUnsupported, r.call)
-	case (r.reports || r.message.OwnRetries()) && !slices.Contains(s.features, protocol.FeatureJobs):
-		return errtext.Errorf("%w: the server does not know Submit, Message.MaxRetries and Message.Retry; upgrade it",
-			protocol.ErrUnsupported)
-	case r.message.AMQPField() != "" && !slices.Contains(s.features, protocol.FeatureAMQP):
-		return errtext.Errorf("%w: the server does not know %s; upgrade it", protocol.ErrUnsupported, r.message.AMQPField())
 	case !r.unknownSince.IsZero() && r.made.Stamp != nil && time.Since(r.unknownSince) > model.SenderMemory/2:
 		return errtext.Errorf("%w for too long to resend it safely", protocol.ErrDisconnected)
 	}

@@ -29,7 +29,6 @@ type session struct {
 	maxFrame  int
 	lease     time.Duration
 	resumable bool
-	leases    bool // the server has the call Claim
 	relays    bool // see protocol.Welcome.Relays
 	link      *link.Link
 	wake      chan struct{}    // capacity 1: the writer has work
@@ -40,7 +39,6 @@ type session struct {
 	validFor atomic.Int64 // the time of leaseClock until which the server will not give the session's deliveries to others
 	rest     atomic.Bool  // the writer has to call link.Link.Rest
 	saidBye  atomic.Bool
-	probing  atomic.Bool
 	idleness idleness
 
 	// These five fields are guarded by Client.mu.
@@ -142,7 +140,7 @@ func (c *Client) adopt(conn *connection) *session {
 	}
 	if closing {
 		s.endConsumers(engine.ErrClosed)
-		s.bye(link.Ordered)
+		s.bye()
 	}
 	return s
 }
@@ -152,13 +150,10 @@ func (c *Client) beginLocked(conn *connection, inProcess bool) *session {
 	s := &session{
 		c: c, secret: w.Session, target: conn.target.Name, features: w.Features, maxFrame: protocol.MaxFrameBytes(w.MaxBodyBytes),
 		lease: w.Lease, resumable: w.Resumable, consumers: map[uint64]*consumer{}, gets: map[uint64]*consumer{},
-		leases: slices.Contains(w.Features, protocol.Claim.Name), relays: w.Relays, origin: c.broker.origin,
+		relays: w.Relays, origin: c.broker.origin,
 		wake: make(chan struct{}, 1), unready: make(chan struct{}, 1), done: make(chan struct{}), moveTo: make(chan *connection),
 	}
-	s.link = link.New(s.flush)
-	if slices.Contains(w.Features, protocol.FeaturePieces) {
-		s.link.Pace(s.lease, time.Since(conn.sent))
-	}
+	s.link = link.New(s.flush, s.lease, time.Since(conn.sent))
 	s.nextPing = c.leaseClock.when(conn.sent) + s.pingInterval()
 	s.renew(c.leaseClock.when(conn.sent))
 	if inProcess { // client and server are only ever suspended together
@@ -173,7 +168,7 @@ func (c *Client) beginLocked(conn *connection, inProcess bool) *session {
 	c.Clock.Adopt(w.Now)
 	c.running.Go(s.write) // ends with the session
 	c.busiestQueue = (busiestQueue{})
-	if conn.others && slices.Contains(s.features, protocol.Locate.Name) {
+	if conn.others {
 		c.running.Go(s.follow) // ends with the session, or when Close begins
 	}
 	return s
@@ -197,9 +192,9 @@ func (s *session) write() {
 	}
 }
 
-func (s *session) bye(class link.Class) {
+func (s *session) bye() {
 	if !s.saidBye.Swap(true) {
-		s.link.End(s.link.BeginAs(class, protocol.FrameBye))
+		s.link.End(s.link.Begin(protocol.FrameBye))
 		s.flush()
 	}
 }
@@ -284,11 +279,9 @@ func (c *Client) drop(s *session, how ending) {
 		c.Log.Warn("the session has ended, and running handlers are cancelled", "server", s.target, "err", how.cause)
 	}
 	fail(failed, lost)
-	if how.bye && s.leases { // if this frame is lost, the claims still take the consumers from that server
+	if how.bye { // if this frame is lost, the claims still take the consumers from that server
 		s.saidBye.Store(true)
 		s.link.End(wire.AppendBool(s.link.BeginAs(link.Prompt, protocol.FrameBye), true))
-	} else if how.bye {
-		s.bye(link.Prompt) // the requests that it overtakes are resent in the next session
 	}
 	_ = s.conn.SetWriteDeadline(time.Now().Add(time.Second / 2))
 	close(s.done)

@@ -76,9 +76,6 @@ func (s *session) sync(group []*consumer) {
 
 // leased returns the consumers of s that may have a lease, including those of Get.
 func (s *session) leased() []*consumer {
-	if !s.leases {
-		return nil
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.AppendSeq(slices.Collect(maps.Values(s.consumers)), maps.Values(s.gets))
@@ -87,7 +84,7 @@ func (s *session) leased() []*consumer {
 func (s *session) hasLeases() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.leases && len(s.consumers)+len(s.gets) > 0
+	return len(s.consumers)+len(s.gets) > 0
 }
 
 // awaitClaims is the first step of Close. It waits for a server while there are settlements that none has confirmed, and for the claims

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/internal/backend"
@@ -36,11 +35,7 @@ func (c *Client) Topology(ctx context.Context) (*topology.Topology, error) {
 }
 
 func (c *Client) CurrentTopology(ctx context.Context) (*topology.Topology, error) {
-	t, err := c.fetchTopology(ctx, protocol.TopologyQuery{Current: true})
-	if errors.Is(err, protocol.ErrUnsupported) { // a server of an earlier release refuses the field
-		return c.Topology(ctx)
-	}
-	return t, err
+	return c.fetchTopology(ctx, protocol.TopologyQuery{Current: true})
 }
 
 func (c *Client) fetchTopology(ctx context.Context, q protocol.TopologyQuery) (*topology.Topology, error) {
@@ -49,12 +44,6 @@ func (c *Client) fetchTopology(ctx context.Context, q protocol.TopologyQuery) (*
 	u, err := query(ctx, c, protocol.Topology, q)
 	if err != nil {
 		return nil, err
-	}
-	if u.Whole != nil {
-		u.Encoded = u.Whole
-	}
-	if u.Tenants != nil {
-		u.Encoded = u.Tenants
 	}
 	if u.Encoded != nil {
 		t, err := topology.Decode(u.Encoded)

@@ -11,10 +11,10 @@
 // Three kinds belong to the link itself:
 //
 //	0    an acknowledgement: the number of bytes received, as a uvarint
-//	254  a mark, which is empty and asks for an acknowledgement at once; only on a paced link
-//	255  a piece: the next bytes of a larger frame, beginning with the header of that frame; only on a paced link
+//	254  a mark, which is empty and asks for an acknowledgement at once
+//	255  a piece: the next bytes of a larger frame, beginning with the header of that frame
 //
-// Nothing overtakes within the stream. So a paced link keeps the unacknowledged part of the stream short, and lets further frames wait in
+// Nothing overtakes within the stream. So a link keeps the unacknowledged part of the stream short, and lets further frames wait in
 // two lanes, from which they enter the stream by their Class. A large frame enters it piece by piece, with other frames in between. A new
 // connection continues after the last whole piece.
 //

@@ -9,8 +9,8 @@ import (
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
-// Class says which frames a frame may overtake on a paced link. Frames of one class keep their order, and a frame overtakes only those
-// that are waiting for the window. On a link that is not paced, no frame overtakes another.
+// Class says which frames a frame may overtake. Frames of one class keep their order, and a frame overtakes only those that are waiting
+// for the window.
 type Class byte
 
 // The values of Class.
@@ -77,18 +77,6 @@ func (q *lane) shrink() {
 	}
 }
 
-// Pace limits the bytes in flight, so that a frame which overtakes the others is delayed by only a small part of the lease. Both sides must
-// call it, before any other method. roundTrip is a first estimate, such as the duration of the handshake.
-func (l *Link) Pace(lease, roundTrip time.Duration) {
-	l.paced = true
-	l.window.lease = lease
-	l.window.roundTrip = min(roundTrip, lease/8)
-	l.window.restart()
-}
-
-// Paced reports whether Pace was called.
-func (l *Link) Paced() bool { return l.paced }
-
 // Position identifies the ordered frames that have been queued so far, for Passed.
 func (l *Link) Position() uint64 { return l.ordered.tail.Load() }
 
@@ -115,7 +103,7 @@ func (l *Link) inFlightLocked() int { return int(l.endLocked() - l.acked) }
 // laneForLocked returns the lane in which a new frame has to wait, or nil if it can go straight into the stream.
 func (l *Link) laneForLocked(class Class) *lane {
 	switch {
-	case !l.paced || class == Urgent:
+	case class == Urgent:
 		return nil
 	case class == Prompt && l.prompt.bytes() == 0 && l.inFlightLocked() < l.window.promptBytes():
 		return nil
@@ -190,7 +178,7 @@ func (l *Link) moveLocked(q *lane, n int) {
 
 // markLocked asks the peer for an acknowledgement if a quarter of the window has been sent since the last request.
 func (l *Link) markLocked() {
-	if !l.paced || l.endLocked()-l.window.marked < uint64(l.window.bytes/marksPerWindow) {
+	if l.endLocked()-l.window.marked < uint64(l.window.bytes/marksPerWindow) {
 		return
 	}
 	l.out = AppendHeader(l.out, kindMark)

@@ -46,9 +46,8 @@ type Link struct {
 	readAhead readAhead
 	assembly  assembly // owned by Run
 
-	wake  func() // fixed, like began and paced
+	wake  func() // fixed, like began
 	began time.Time
-	paced bool
 
 	lastRead  atomic.Int64  // time from began to the last read
 	lastWrite atomic.Int64  // time from began to the last write
@@ -73,7 +72,12 @@ type Link struct {
 }
 
 // New returns a link. It calls wake, which must not block, when Flush has work or Backlog has fallen.
-func New(wake func()) *Link { return &Link{wake: wake, began: time.Now()} }
+//
+// The link limits the bytes in flight, so that a frame which overtakes the others is delayed by only a small part of the lease. roundTrip
+// is a first estimate, such as the duration of the handshake.
+func New(wake func(), lease, roundTrip time.Duration) *Link {
+	return &Link{wake: wake, began: time.Now(), window: window{lease: lease, roundTrip: min(roundTrip, lease/8), bytes: firstWindowBytes}}
+}
 
 // AppendHeader starts a frame in dst, for Finish.
 func AppendHeader(dst []byte, kind byte) []byte { return append(dst, 0, 0, 0, 0, kind) }
@@ -116,7 +120,7 @@ func (l *Link) EndWith(b []byte, parts ...outbound.Part) int {
 	switch {
 	case l.open != nil:
 		l.open.add(b, parts)
-	case l.paced && l.class == Ordered && n > l.window.pieceBytes():
+	case l.class == Ordered && n > l.window.pieceBytes():
 		l.ordered.add(append(l.ordered.buf, b[start:]...), parts)
 	default:
 		l.out = b
@@ -264,14 +268,14 @@ func (l *Link) Run(conn io.ReadWriter, from uint64, maxFrame int, handle func(ki
 
 // receive reads and handles the body of a frame, which has n bytes.
 func (l *Link) receive(in *Reader, kind byte, n int, handle func(kind byte, body []byte) error) error {
-	if l.paced && kind == kindPiece {
+	if kind == kindPiece {
 		frame, err := l.assembly.read(in, n)
 		if frame == nil {
 			return err
 		}
 		return handle(frame[HeaderBytes-1], frame[HeaderBytes:])
 	}
-	if l.paced && kind == kindMark && n > 0 {
+	if kind == kindMark && n > 0 {
 		return Violation("malformed mark")
 	}
 	body, err := in.body(n)
@@ -280,7 +284,7 @@ func (l *Link) receive(in *Reader, kind byte, n int, handle func(kind byte, body
 		return err
 	case kind == kindAck:
 		return l.handleAck(body)
-	case l.paced && kind == kindMark:
+	case kind == kindMark:
 		return nil
 	}
 	return handle(kind, body)

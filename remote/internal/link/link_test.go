@@ -48,7 +48,7 @@ func FuzzFrames(f *testing.F) {
 		_, _, err := ReadOne(rest, limit)
 		require.Error(t, err)
 
-		l := New(func() {})
+		l := paced()
 		l.End(append(l.Begin(1), "unacknowledged"...))
 		conn := struct {
 			io.Reader

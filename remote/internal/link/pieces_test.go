@@ -18,11 +18,7 @@ import (
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
-func paced() *Link {
-	l := New(func() {})
-	l.Pace(10*time.Second, 0)
-	return l
-}
+func paced() *Link { return New(func() {}, 10*time.Second, 0) }
 
 // scripted is a connection whose Read is a function.
 type scripted struct {

@@ -44,7 +44,7 @@ var (
 	PlanRevival   = newCall[Reviving, engine.RevivalPlan]("planRevival")
 	Revive        = newCall[Reviving, None]("revive")
 
-	// Reschedule is Change for model.ChangeReschedule. It has a name of its own, so that a client learns if its server lacks it.
+	// Reschedule is Change for model.ChangeReschedule.
 	Reschedule = newCall[Changing, None]("reschedule")
 
 	ControlSchedule  = newCall[model.ScheduleChange, None]("controlSchedule")
@@ -55,8 +55,7 @@ var (
 	// ReportProblems replaces the job problems that the server lists for this session.
 	ReportProblems = newCall[Problems, None]("reportProblems")
 
-	// RenewToken replaces the token of the session by another with the same name. A server with this call knows tokens that expire, and
-	// names the call in Welcome.Features even when it refuses a client.
+	// RenewToken replaces the token of the session by another with the same name.
 	RenewToken = newCall[Renewing, TokenState]("renewToken")
 )
 
@@ -83,7 +82,7 @@ var (
 	AwaitQueue   = newCall[Awaiting, model.QueueID]("awaitQueue") // likewise
 
 	SearchJobs      = newCall[backend.JobSearch, backend.FoundJobs]("searchJobs")
-	NeedLargeValues = newCall[None, None]("needLargeValues")
+	NeedLargeValues = newCall[None, None]("needLargeValues") // does nothing; a client of a4fbc666 asks
 
 	// NeedSafeDefaults is also among Hello.Features if the client sends model.CatchUpSkip only for a schedule that asks for it.
 	NeedSafeDefaults = newCall[None, None]("needSafeDefaults")
@@ -107,7 +106,7 @@ var (
 	Progress      = newCall[Progressing, model.Progress]("progress")
 	OpenJournal   = newCall[Recording, model.OpenedJournal]("openJournal")
 	Record        = newCall[Recording, model.JournalEntry]("record")
-	JournalValue  = newCall[Fetching, string]("journalValue") // among Hello.Features if the client knows handles
+	JournalValue  = newCall[Fetching, string]("journalValue")
 	StandAside    = newCall[StandingAside, None]("standAside")
 	Peers         = newCall[Consumer, PeerCount]("peers")
 	CatchUp       = newCall[Consumer, None]("catchUp")
@@ -116,8 +115,7 @@ var (
 	Stop          = newCall[Consumer, None]("stop")
 	Cancel        = newCall[Consumer, None]("cancel")
 	Resize        = newCall[Resizing, None]("resize")
-	Drain         = newCall[Consumer, None]("drain")
-	WatchDrain    = newCall[Consumer, None]("watchDrain") // Drain; counts against MaxWatches
+	WatchDrain    = newCall[Consumer, None]("watchDrain") // backend.Consumer.Drain; counts against MaxWatches
 	Close         = newCall[Closing, None]("close")
 )
 
@@ -170,20 +168,16 @@ type (
 
 	TopologyQuery struct {
 		Have    string // a TopologyUpdate.Version
-		Current bool   // asks for Backend.CurrentTopology; older servers refuse it
+		Current bool   // asks for Backend.CurrentTopology
 	}
 	TopologyUpdate struct {
 		Version string
-		Encoded []byte // topology.Topology.AppendFor; nil if the client has this version
-		// Only older servers send the next two. Whole replaces Encoded if the topology has something of engine.FeatureAMQPParity.
-		Whole []byte
-		// Tenants likewise replaces both if the topology has something of engine.FeatureTenants.
-		Tenants []byte
+		Encoded []byte          // topology.Topology.AppendFor; nil if the client has this version
 		Own     []model.QueueID // the exclusive queues of this session
 	}
 	Resolving struct {
 		Queue string
-		Check bool // A server of an earlier release reports a missing queue only if this is set.
+		Check bool // ignored; a client of a4fbc666 sets it
 	}
 	Inbox struct {
 		First model.QueueID
@@ -212,7 +206,9 @@ type (
 		Queue    string
 		Options  backend.AttachOptions
 		Lease    model.ClientLease // only from a server that relays for its own client, see Welcome.Relays
-		Grace    time.Duration     // see FeatureGrace
+		// Grace is that of a backend.Graceful consumer, which then gets the event backend.HandOver. That is only for clients on a Unix
+		// socket, who cannot claim their deliveries at the next owner of a bucket.
+		Grace time.Duration
 	}
 	Getting struct {
 		Consumer uint64

@@ -23,7 +23,7 @@ const (
 	OpSetPrefetch   Op = 8 // to Number; Sync stands for resend
 	OpGiveBack      Op = 9
 	OpTaken         Op = 10 // Number more bytes of deliveries have left the client's buffer, see ConsumerWindow
-	OpSetWindow     Op = 11 // OpSetPrefetch with the window in Tag; only for a server that knows the call Probe
+	OpSetWindow     Op = 11 // OpSetPrefetch with the window in Tag
 )
 
 // Command is a consumer's operation that gets no answer. A server carries out commands in order, and before any later request.
@@ -48,7 +48,7 @@ func (c *Command) AppendTo(dst []byte) []byte {
 	if c.Result != nil {
 		dst = wire.AppendString(dst, *c.Result)
 	}
-	if c.Ran != 0 || c.Failure != "" { // only for a queue with a history, so the server knows them
+	if c.Ran != 0 || c.Failure != "" { // only for a queue with a history
 		dst = wire.AppendString(wire.AppendVarint(dst, int64(c.Ran)), c.Failure)
 	}
 	return dst
@@ -106,17 +106,16 @@ type State struct {
 	Answered bool               // the queue has applied a command of the consumer since the last State
 }
 
-// AppendTo appends epoch, Answered and both backlogs. In a frame the consumer comes first.
+// AppendTo appends epoch, Answered and both backlogs. In a frame the consumer comes first. Each backlog has three unused fields,
+// since a fixed layout never changes.
 func (s *State) AppendTo(dst []byte) []byte {
 	dst = wire.AppendBool(wire.AppendUvarint(dst, s.Epoch), s.Answered)
 	for i := range s.Backlogs {
 		b := &s.Backlogs[i]
-		for _, n := range [...]int64{
-			int64(b.Deliverable), int64(b.Buffered), int64(b.Unacked), int64(b.Opens), int64(b.Refill), int64(b.Next.Arrived),
-		} {
+		for _, n := range [...]int64{int64(b.Deliverable), int64(b.Buffered), int64(b.Unacked), 0, 0, int64(b.Next.Arrived)} {
 			dst = wire.AppendVarint(dst, n)
 		}
-		dst = wire.AppendBool(wire.AppendBool(wire.AppendBool(append(dst, b.Next.Level), b.Grouped), b.NoWait), b.Charged)
+		dst = wire.AppendBool(wire.AppendBool(wire.AppendBool(append(dst, b.Next.Level), b.Grouped), b.NoWait), false)
 	}
 	return dst
 }
@@ -130,13 +129,13 @@ func DecodeState(r *wire.Reader) (s State) {
 		b.Deliverable = int(r.Varint())
 		b.Buffered = int(r.Varint())
 		b.Unacked = int(r.Varint())
-		b.Opens = model.Instant(r.Varint())
-		b.Refill = time.Duration(r.Varint())
+		r.Varint()
+		r.Varint()
 		b.Next.Arrived = model.Instant(r.Varint())
 		b.Next.Level = r.Byte()
 		b.Grouped = r.Bool()
 		b.NoWait = r.Bool()
-		b.Charged = r.Bool()
+		r.Bool()
 	}
 	return s
 }

@@ -11,6 +11,7 @@
 //
 // Files:
 //   - frames.go: frame kinds, limits, the handshake and the end of a session
+//   - features.go: what each side announces in the handshake, and which peers it refuses
 //   - calls.go: the list of calls
 //   - groupstats.go, groupcontrol.go: the calls for the statistics of message groups; for their pauses and limits
 //   - flows.go: the calls of package flow

@@ -10,28 +10,6 @@ import (
 // Version is the version of the protocol. It rises only for a change that features cannot negotiate.
 const Version = 1
 
-// FeatureJobs is among Welcome.Features if the server understands the flag hasRetries in a publish, and reports which publishes were
-// duplicates.
-const FeatureJobs = "jobs"
-
-// FeatureAddedTo is among Hello.Features if the client reads a model.Acceptance in full. Others would take its queues for a duplicate.
-const FeatureAddedTo = "added_to"
-
-// FeatureStaleAt is among Hello.Features if the client reads backend.Delivery.StaleAt. Others would take its flag for a malformed frame.
-const FeatureStaleAt = "stale_at"
-
-// FeatureEarlyConfirms is among Welcome.Features if the server confirms transient messages before it stores them. It is among
-// Hello.Features if the client then keeps the floor of its stamps across sessions. With any other floor a queue could take such a message
-// for a late copy, so Message.Transient is cleared, and the message is stored before its confirm.
-const FeatureEarlyConfirms = "early_confirms"
-
-// FeatureOperator is among Hello.Features if the client only reads statistics and changes the members of a cluster. A node that has had no
-// majority since its start accepts only such clients. An earlier release refuses them like all others.
-const FeatureOperator = "operator"
-
-// FeatureAMQP is among Welcome.Features if the server understands the flag hasProperties in a publish.
-const FeatureAMQP = "amqp"
-
 // The kinds of frames that a client sends. A request is a publish or a call. Requests get ascending ids, and each gets one answer.
 const (
 	FrameHello   = 1 // Hello
@@ -40,7 +18,7 @@ const (
 	FrameCall    = 4 // request id, name, arguments
 	FrameCancel  = 5 // request id, and whether the caller's deadline has passed
 	FrameCommand = 6 // see Command
-	FrameBye     = 7 // empty: the client is closing
+	FrameBye     = 7 // empty if the client is closing; one byte, true, if it moves and will claim its consumers
 )
 
 // The kinds of frames that a server sends.
@@ -55,7 +33,7 @@ const (
 	FrameSettings = 72 // consumer, model.QueueDef
 	FrameEnded    = 73 // consumer, error
 	FrameEnd      = 74 // End
-	FrameExtended = 80 // see Extended; only with FeaturePieces
+	FrameExtended = 80 // see Extended
 )
 
 // These are the limits of a session. A server ends the session of a client that exceeds them.
@@ -111,11 +89,10 @@ type Hello struct {
 	Resume   string // the Welcome.Session to continue; if the server does not have it, a new session begins
 	Received uint64 // with Resume, see link.Link.Received
 	Replaces string // a session that the client has given up, so the server need not wait for its lease
-	Probes   string // a session whose Welcome.Silence the client wants to know; the connection then ends; see FeaturePieces
 
 	NeedsReady bool // refuse a new session unless the broker is ready, because the client knows other servers
 	// Near names a queue. A server whose node does not store it refuses a new session with Welcome.Elsewhere. With NeedsLeader, so does one
-	// whose node is not known to lead it. A server without the call Locate ignores both.
+	// whose node is not known to lead it.
 	Near        string
 	NeedsLeader bool
 
@@ -129,12 +106,11 @@ type Welcome struct {
 	Elsewhere bool  // the server is ready, and refuses only because of Hello.Near
 
 	Version  int
-	Features []string // the names of the calls that the server knows, and the constants that begin with Feature
+	Features []string // see ServerFeatures
 
 	Session  string // the session's ID, which must be kept secret
 	Received uint64
 	Lease    time.Duration
-	Silence  time.Duration // for Hello.Probes: how much of the lease has passed
 	// Resumable is false on a Unix socket, where a connection ends only when a process does. The session then ends at once.
 	Resumable bool
 

@@ -7,16 +7,6 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// FeatureLeases is among Hello.Features if the client can claim its consumers in a later session. A server that has the call Claim then
-// attaches them with a lease, where its broker can; backend.ConsumerInfo.Leased says so.
-//
-// Such a server also reads one byte after FrameBye: true means that the client is only moving, and will claim its consumers.
-const FeatureLeases = "leases"
-
-// FeatureGrace is among Welcome.Features if the server takes the backend.Graceful grace of a consumer, and then sends it the event
-// backend.HandOver. That is only for clients on a Unix socket, who cannot claim their deliveries at the next owner of a bucket.
-const FeatureGrace = "grace"
-
 // The calls of consumers with a lease.
 var (
 	// Claim makes a consumer of an earlier session one of this session, under the same number.
@@ -32,7 +22,7 @@ type Claiming struct {
 	Claim    backend.Claim // its Lease is set only by a relaying server, see Attaching.Lease
 	Stopped  bool          // it gets no more deliveries
 	Aside    bool          // see StandAside
-	Grace    time.Duration // see FeatureGrace
+	Grace    time.Duration // see Attaching.Grace
 
 	// Gets, in the place of Consumer, are the unsettled calls of Get that one session has made to one queue. They match Claim.Tags.
 	Gets []ClaimedGet

@@ -17,8 +17,8 @@ import (
 //	priority  1 byte
 //	exchange, routing key, id, group, headers   length and bytes each; for headers see route.AppendHeaders
 //	ttl, timeout, delay, deliver at, timestamp  if hasTimes: three varints, and two times as in the codec
-//	retries   if hasRetries: a retries by name. Only in a publish, see FeatureJobs; a delivery has them in its Content
-//	properties, more keys   if hasProperties: length and bytes; a count, and length and bytes of each. Likewise, see FeatureAMQP
+//	retries   if hasRetries: a retries by name. Only in a publish; a delivery has them in its Content
+//	properties, more keys   if hasProperties: length and bytes; a count, and length and bytes of each. Likewise
 //	body      the rest
 const (
 	isMandatory = 1 << iota
@@ -172,7 +172,7 @@ func decodeFlaggedTicket(r *wire.Reader, allowed byte) (_ backend.Ticket, flags 
 }
 
 // Content holds the rare parts of a delivery: a dead-letter history, a read error, and the message's own retries. They are encoded by field
-// name. So are the properties, because an older client must be able to skip them, like the retries.
+// name, and so are its properties.
 type Content struct {
 	Deaths []model.Death
 	Err    error

@@ -6,15 +6,13 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// FeaturePieces is among Hello.Features and Welcome.Features if that side can use a paced link. If both can, large frames are sent in
-// pieces, and these frames overtake the ones that are waiting:
+// Large frames are sent in pieces, and these frames overtake the ones that are waiting:
 //
 //	from the client   a ping; a Command; a small call for which IsPrompt is true
 //	from the server   a pong; a small answer to such a call or to AttachExtending; FrameExtended;
 //	                  an event that ends the work on a delivery which has been sent
 //
-// All other frames keep their order. The ids of requests then do not arrive in ascending order, and the client sends no Hello.Probes.
-const FeaturePieces = "pieces"
+// All other frames keep their order. So the ids of requests do not always arrive in ascending order.
 
 // IsPrompt reports whether a call may overtake earlier requests, and its answer earlier frames. Such a call publishes nothing and depends
 // on no earlier request, and running handlers depend on it. The server does not make it wait for publishes either.

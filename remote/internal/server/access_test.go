@@ -23,7 +23,6 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/wire"
-	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 	"github.com/boursemq/bourse/storage"
 )
@@ -56,7 +55,7 @@ func stepsIn(flow string, queues ...string) backend.FlowAddition {
 // withGuardedClient has the queues q, r and s, and the exchanges x and y. The flow "f" has a step in r and one in s, "open" has one in s,
 // and the only queue of "queueless" was deleted. The parking queue has a dead letter from q.
 func withGuardedClient(t *testing.T, f func(c *guardedClient)) {
-	withClientOfFeatures(t, []string{protocol.FeatureLeases}, f)
+	withClientOfFeatures(t, protocol.ClientFeatures(), f)
 }
 
 func withClientOfFeatures(t *testing.T, announced []string, f func(c *guardedClient)) {
@@ -99,16 +98,12 @@ func (c *guardedClient) allowOnly(granted ...Access) {
 }
 
 func (c *guardedClient) readAnswers() {
-	for {
-		kind, body, err := link.ReadOne(c.conn, protocol.MaxAnswerBytes)
-		if err != nil {
-			return
-		}
+	c.readFrames(func(kind byte, body []byte) {
 		if kind == protocol.FrameAnswer {
 			r := wire.NewReader(slices.Clone(body))
 			c.answers.Store(r.Uvarint(), r.Rest())
 		}
-	}
+	})
 }
 
 // answerOf returns zero values for a request that is still waiting, or a publish that was confirmed.
@@ -338,7 +333,6 @@ func permissionCases() []permissionCase {
 		needs(protocol.Claim, protocol.Claiming{Consumer: 21, Claim: backend.Claim{Queue: "q", Options: attaching.Options}}, consume),
 		ofConsumer(protocol.Stop, one),
 		ofConsumer(protocol.Cancel, one),
-		ofConsumer(protocol.Drain, one),
 		ofConsumer(protocol.WatchDrain, one),
 		ofConsumer(protocol.Close, protocol.Closing{Consumer: 1}),
 	}

@@ -22,20 +22,8 @@ func init() {
 
 // leases is what a session has for consumers that outlive it.
 type leases struct {
-	granted bool // the client has protocol.FeatureLeases; fixed, like getter
-	getter  interface {
-		Get(ctx context.Context, queue string) (backend.Consumer, backend.Delivery, error)
-	}
+	getter         backend.Getter   // fixed
 	claimedGetters []backend.Leased // the consumers behind the calls of Get of earlier sessions; guarded by session.mu
-}
-
-// grantLeases is called before the session runs.
-func (c *session) grantLeases(hello *protocol.Hello) {
-	c.leases.granted = slices.Contains(hello.Features, protocol.FeatureLeases) && slices.Contains(features, protocol.Claim.Name)
-	c.leases.getter = c.backend
-	if c.leases.granted {
-		c.leases.getter = c.backend.NewGetter(c.leaseOf(c.secret, 0))
-	}
 }
 
 // leaseOf returns the lease of the consumer with that number in the session with that secret. Number 0 stands for the calls of Get. The key
@@ -57,8 +45,6 @@ func (c *session) mayRelay() bool {
 func (d *consumer) chooseLease(secret string, relayed model.ClientLease) (model.ClientLease, error) {
 	c := d.s
 	switch {
-	case relayed == model.ClientLease{} && !c.leases.granted:
-		return relayed, nil
 	case relayed == model.ClientLease{}:
 		return c.leaseOf(secret, d.id), nil
 	case !c.mayRelay() || relayed.Length <= 0 || relayed.Length > model.MaxClientLease-c.Lease:
@@ -148,10 +134,8 @@ func (c *session) claimGets(ctx context.Context, a *protocol.Claiming) (got prot
 }
 
 // getters returns the consumers with a lease that are behind the session's calls of Get.
-func (c *session) getters() (all []backend.Leased) {
-	if own, ok := c.leases.getter.(backend.Getter); ok {
-		all = own.Consumers()
-	}
+func (c *session) getters() []backend.Leased {
+	all := c.leases.getter.Consumers()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return append(all, c.leases.claimedGetters...)

@@ -151,7 +151,7 @@ func (c *session) attach(ctx context.Context, a protocol.Attaching) (backend.Con
 
 // attachExtending keeps the exact ack deadline on a Unix socket, where the only outage is the end of the server.
 func (c *session) attachExtending(ctx context.Context, a protocol.Attaching) (backend.ConsumerInfo, error) {
-	return c.attachWith(ctx, &a, c.leases.granted && !c.local)
+	return c.attachWith(ctx, &a, !c.local)
 }
 
 func (c *session) attachWith(ctx context.Context, a *protocol.Attaching, autoExtend bool) (info backend.ConsumerInfo, err error) {

@@ -80,8 +80,8 @@ func init() {
 	handleWait(protocol.Stop, func(d *consumer, _ context.Context) error { <-d.Stop(); return nil })
 	handleWait(protocol.Cancel, func(d *consumer, ctx context.Context) error { return d.Cancel(ctx) })
 	handleConsumer(protocol.Resize, false, func(a protocol.Resizing) uint64 { return a.Consumer }, (*consumer).resize)
-	handleWait(protocol.Drain, func(d *consumer, ctx context.Context) error { return d.Drain(ctx) })
-	handlers[protocol.WatchDrain.Name] = handler{order: asWatch, run: handlers[protocol.Drain.Name].run}
+	handleWait(protocol.WatchDrain, func(d *consumer, ctx context.Context) error { return d.Drain(ctx) })
+	handlers[protocol.WatchDrain.Name] = handler{order: asWatch, run: handlers[protocol.WatchDrain.Name].run}
 }
 
 func (d *consumer) settle(ctx context.Context, a protocol.Settling) (bool, error) {

@@ -18,7 +18,7 @@ import (
 func init() {
 	handleAction(protocol.Declare, afterPublishes, func(c *session, ctx context.Context, a protocol.Declarations) error {
 		return c.declare(ctx, a.All, func(ctx context.Context) error {
-			ds, access, err := c.prepare(ctx, topology.ToDeclare, a.All)
+			ds, access, err := c.prepare(ctx, a.All)
 			if err != nil {
 				return err
 			}
@@ -87,7 +87,7 @@ func (c *session) update(ctx context.Context, a protocol.Declarations) error {
 			if err := c.mayRedirect(ctx, a.All); err != nil {
 				return err
 			}
-			ds, access, err := c.prepare(ctx, topology.ToUpdate, a.All)
+			ds, access, err := c.prepare(ctx, a.All)
 			if err != nil {
 				return err
 			}
@@ -109,7 +109,7 @@ func (c *session) reconcile(ctx context.Context, a protocol.Reconciling) (done m
 		if err := c.mayRedirect(ctx, a.All); err != nil {
 			return err
 		}
-		ds, access, err := c.prepare(ctx, topology.ToDeclare, a.All)
+		ds, access, err := c.prepare(ctx, a.All)
 		if err != nil {
 			return err
 		}
@@ -121,12 +121,10 @@ func (c *session) reconcile(ctx context.Context, a protocol.Reconciling) (done m
 }
 
 // prepare returns a copy of ds with all that the client cannot see of them, and what the client may see in the outcome of its call.
-func (c *session) prepare(
-	ctx context.Context, purpose topology.Purpose, ds []model.Declaration,
-) (_ []model.Declaration, access scheduleAccess, err error) {
+func (c *session) prepare(ctx context.Context, ds []model.Declaration) (_ []model.Declaration, access scheduleAccess, err error) {
 	ds, err = c.restoreMessages(ctx, ds)
 	if err == nil {
-		ds, err = c.complete(ctx, purpose, ds)
+		ds, err = c.complete(ctx, ds)
 	}
 	if err == nil {
 		access, err = c.currentScheduleAccess(ctx)
@@ -135,22 +133,15 @@ func (c *session) prepare(
 }
 
 // complete returns ds with the fields of the existing declarations that the client does not know.
-func (c *session) complete(ctx context.Context, purpose topology.Purpose, ds []model.Declaration) ([]model.Declaration, error) {
+func (c *session) complete(ctx context.Context, ds []model.Declaration) ([]model.Declaration, error) {
 	if c.known.All() {
 		return ds, nil
 	}
-	// A node of a cluster may not know the latest declarations yet. A dry run makes it catch up. A cluster that is too old for a dry run
-	// cannot have such fields, and a full disk must not prevent a deletion.
-	_, err := c.backend.Reconcile(ctx, backend.ReconcileOptions{DryRun: true}, nil)
-	harmless := errors.Is(err, engine.ErrOldMember) || purpose == topology.ToFind && errors.Is(err, engine.ErrDiskFull)
-	if err != nil && !harmless {
-		return nil, err
-	}
-	t, err := c.backend.Topology(ctx)
+	t, err := c.backend.CurrentTopology(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return t.Complete(c.known, purpose, ds), nil
+	return t.Complete(c.known, ds), nil
 }
 
 func (c *session) check(ctx context.Context, a protocol.Declarations) error {
@@ -180,7 +171,7 @@ func (c *session) compare(ctx context.Context, ds []model.Declaration) error {
 	if !mismatch || c.known.All() { // A match needs no quorum, so it must not wait for complete.
 		return err
 	}
-	ds, err = c.complete(ctx, topology.ToFind, ds)
+	ds, err = c.complete(ctx, ds)
 	if err != nil {
 		return err
 	}
@@ -222,7 +213,7 @@ func (c *session) delete(ctx context.Context, a protocol.Deleting) error {
 	if err := c.mayDeclareAll(ctx, a.All, true); err != nil {
 		return err
 	}
-	ds, err := c.complete(ctx, topology.ToFind, a.All)
+	ds, err := c.complete(ctx, a.All)
 	if err != nil {
 		return err
 	}

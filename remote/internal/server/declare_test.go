@@ -9,9 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/tagged"
 	"github.com/boursemq/bourse/internal/topology"
@@ -35,7 +33,7 @@ func mustAsk[A, R any](c *guardedClient, call protocol.Call[A, R], args A) R {
 
 func TestAnOlderClientKeepsTheSettingsThatItCannotSee(t *testing.T) {
 	tagged.Concurrency(t)
-	for version, announced := range map[byte][]string{1: nil, 4: {"groupMaxMessages"}, 5: protocol.SettingFeatures()} {
+	for version, announced := range map[byte][]string{4: clientOfA4fbc666, 5: protocol.ClientFeatures()} {
 		for _, q := range []bourse.Queue{
 			{Name: "a", StrictLimits: true, MaxBytes: 99, ZeroMessages: true, DeadLetterRefused: true, QuorumPriorities: true},
 			{Name: "a", StrictLimits: true, ZeroBytes: true, Overflow: bourse.DropHead, Shards: 2},
@@ -68,29 +66,11 @@ func TestAnOlderClientKeepsTheSettingsThatItCannotSee(t *testing.T) {
 	}
 }
 
-func TestAnOlderClientKeepsTheFieldsOfExchangesAndBindings(t *testing.T) {
-	withClientOfFeatures(t, nil, func(c *guardedClient) {
-		exchange := bourse.Exchange{Name: "h", Kind: bourse.ConsistentHash, HashHeader: "user", Delayed: true}
-		binding := bourse.Binding{Exchange: "h", Queue: "q", WeightFactor: 3}
-		require.NoError(c, c.b.Declare(c.Context(), exchange, binding))
-		exchange.Alternate = "x"
-		seen := []model.Declaration{
-			route.Exchange{Name: "h", Kind: route.ConsistentHash, Alternate: "x"}, route.Binding{Exchange: "h", Queue: "q"},
-		}
-		done := mustAsk(c, protocol.Reconcile, protocol.Reconciling{All: seen, Options: backend.ReconcileOptions{Prune: true}})
-		require.Len(c, done.Differences, 1)
-		require.NoError(c, c.b.CheckContext(c.Context(), exchange, binding))
-		mustAsk(c, protocol.Check, protocol.Declarations{All: seen[1:]})
-		mustAsk(c, protocol.Delete, protocol.Deleting{All: seen[1:]})
-		require.ErrorIs(c, c.b.CheckContext(c.Context(), binding), bourse.ErrNotFound)
-	})
-}
-
 func TestJobQueueWithAnOlderAndACurrentServer(t *testing.T) {
 	older := features
 	defer func() { features = older }()
 	tagged.Concurrency(t)
-	for want, announced := range map[int][]string{0: older, tagged.JobQueue: allFeatures()} {
+	for want, announced := range map[int][]string{0: older, tagged.JobQueue: protocol.ServerFeatures()} {
 		features = announced
 		brokertest.Bubble(t, bourse.Options{}, []bourse.Declaration{bourse.Queue{Name: "updated"}}, func(t *testing.T, b *bourse.Broker) {
 			var logged bytes.Buffer

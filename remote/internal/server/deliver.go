@@ -47,9 +47,6 @@ func (d *consumer) Notify(e backend.Event, t backend.Ticket) {
 		d.hasOverlay.Store(true)
 	}
 	c := d.s
-	if e == backend.Lost && !c.leases.granted {
-		e = backend.NotExtended // this ends a handler at a client of an earlier release too
-	}
 	c.mu.Lock()
 	if d.claimed && !d.ready {
 		d.early = append(d.early, event{d, e, t})

@@ -26,6 +26,11 @@ func (n *lastNode) Session() model.SessionID {
 	return n.relayingBackend.Session()
 }
 
+type relayingBackend interface {
+	backend.Backend
+	backend.Relayer
+}
+
 func (n *lastNode) Delete(ctx context.Context, _ model.RemoveOnly, _ []model.Declaration) error {
 	n.deletions.Add(1)
 	<-ctx.Done()
@@ -41,7 +46,7 @@ func TestShutdownWithoutAQuorumDoesNotWaitForEachClient(t *testing.T) {
 		require.NoError(first, err)
 		for _, name := range []string{"a", "b", "c"} {
 			c := &guardedClient{rawClient: &rawClient{T: first.T, b: first.b, srv: srv, end: make(chan protocol.End, 1)}}
-			require.NoError(c, c.greet(protocol.Hello{Version: protocol.Version}).Refusal)
+			require.NoError(c, c.greet(helloWith()).Refusal)
 			go c.readAnswers() // ends with the connection
 			q := model.Settings{Name: name, Transient: true, Exclusive: true}
 			mustAsk(c, protocol.Declare, protocol.Declarations{All: []model.Declaration{q}})

@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"slices"
 	"testing"
 	"time"
@@ -13,12 +12,10 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// Goal: statistics, which any client may read, name message groups only to a client that may consume from their queue. Clients and
-// servers of earlier releases get what they can read, or a clear error.
+// Goal: statistics, which any client may read, name message groups only to a client that may consume from their queue.
 
 func TestStatisticsHideGroupIDs(t *testing.T) {
 	withGuardedClient(t, func(c *guardedClient) {
@@ -66,49 +63,5 @@ func TestStatisticsHideTheDetailsOfProblems(t *testing.T) {
 			require.Empty(t, one.Problems)
 			c.allowAllBut(Access{Action: Consume, Queue: "a"})
 		}
-	})
-}
-
-func TestOnlyAClientThatKnowsGroupMaxMessagesRemovesIt(t *testing.T) {
-	withGuardedClient(t, func(c *guardedClient) {
-		require.NoError(t, c.b.Declare(c.Context(), bourse.Queue{Name: "a", Shards: 2, GroupMaxMessages: 3}))
-		all := []model.Declaration{model.Settings{Name: "a", Shards: 2, MaxRetries: 4}}
-		_, err := ask(c, protocol.Update, protocol.Declarations{All: all})
-		require.NoError(t, err)
-		q, _ := inspect.Queue(c, c.b, "a")
-		require.Equal(t, 4, q.MaxRetries)
-		require.EqualValues(t, 3, q.GroupMaxMessages)
-
-		all = []model.Declaration{model.Settings{Name: "a", Shards: 2, MaxRetries: 5}, model.Settings{Name: "new"}}
-		_, err = ask(c, protocol.Reconcile, protocol.Reconciling{All: all})
-		require.NoError(t, err)
-		q, _ = inspect.Queue(c, c.b, "a")
-		require.Equal(t, 5, q.MaxRetries)
-		require.EqualValues(t, 3, q.GroupMaxMessages)
-
-		current := clientOf(c.T, c.b, slog.New(slog.DiscardHandler))
-		defer func() { require.NoError(t, current.Close()) }()
-		q.GroupMaxMessages = 0
-		require.NoError(t, current.Update(c.Context(), q))
-		q, _ = inspect.Queue(c, c.b, "a")
-		require.Zero(t, q.GroupMaxMessages)
-	})
-}
-
-func TestGroupStatsOfAnOldServer(t *testing.T) {
-	all := features
-	defer func() { features = all }()
-	isNew := func(name string) bool { return name == protocol.LargestGroups.Name || name == protocol.GroupStats.Name }
-	features = slices.DeleteFunc(slices.Clone(all), isNew)
-	declared := []bourse.Declaration{bourse.Queue{Name: "q", GroupMaxMessages: 3}}
-	brokertest.Bubble(t, bourse.Options{}, declared, func(t *testing.T, b *bourse.Broker) {
-		c := clientOf(t, b, slog.New(slog.DiscardHandler))
-		defer func() { require.NoError(t, c.Close()) }()
-		_, err := c.LargestGroups(t.Context(), "q", 1)
-		require.ErrorIs(t, err, protocol.ErrUnsupported)
-		_, err = c.GroupStats(t.Context(), "q", "g")
-		require.ErrorIs(t, err, protocol.ErrUnsupported)
-		q, _ := inspect.Queue(t, c, "q")
-		require.EqualValues(t, 3, q.GroupMaxMessages)
 	})
 }

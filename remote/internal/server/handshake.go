@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"io"
-	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -105,16 +104,12 @@ func (s *Server) handshake(conn *connection, local bool, end func()) error {
 		id, err = s.authenticate(&hello, secured)
 		hello.Name = id.name
 	}
-	if err == nil && hello.Probes != "" {
-		sendWelcome(conn, s.probe(&hello))
-		return conn.raw.Close()
-	}
 	var c *session
 	if err == nil {
 		c, err = s.sessionFor(&hello, conn, local)
 	}
 	welcome := protocol.Welcome{Refusal: err, Elsewhere: errors.Is(err, errElsewhere), Version: protocol.Version}
-	welcome.Features = []string{protocol.RenewToken.Name} // so that a client can tell why an earlier release refuses its token
+	welcome.Features = protocol.RefusalFeatures()
 	if err == nil {
 		c.setToken(id)
 		welcome = protocol.Welcome{
@@ -143,33 +138,13 @@ func sendWelcome(to io.Writer, w protocol.Welcome) {
 	_, _ = to.Write(link.Finish(codec.Append(link.AppendHeader(nil, protocol.FrameWelcome), w), 0))
 }
 
-// probe answers a Hello with Probes. It does not renew the lease: a session whose own connection is dead must end.
-func (s *Server) probe(hello *protocol.Hello) protocol.Welcome {
-	s.mu.Lock()
-	c := s.sessions[hello.Probes]
-	s.mu.Unlock()
-	if c != nil && c.who.Name == hello.Name && c.mayRenew() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if c.ending == nil {
-			return protocol.Welcome{Version: protocol.Version, Session: c.secret, Lease: s.Lease, Silence: c.link.Silence()}
-		}
-	}
-	return protocol.Welcome{Version: protocol.Version, Refusal: engine.ErrNotFound}
-}
-
-var features = allFeatures()
+var features = protocol.ServerFeatures()
 
 func (c *session) features() []string {
 	if c.confirmsEarly() {
 		return append(slices.Clip(features), protocol.FeatureEarlyConfirms)
 	}
 	return features
-}
-
-func allFeatures() []string {
-	named := []string{protocol.FeatureJobs, protocol.FeatureAMQP, protocol.FeaturePieces, protocol.FeatureGrace, protocol.FeatureHandlers}
-	return slices.Concat(slices.Sorted(maps.Keys(protocol.Signatures)), named, protocol.SettingFeatures())
 }
 
 func readHello(from io.Reader) (hello protocol.Hello, err error) {
@@ -182,11 +157,7 @@ func readHello(from io.Reader) (hello protocol.Hello, err error) {
 	if err != nil || kind != protocol.FrameHello || hello.Version < 1 {
 		return hello, link.Violation("the connection does not begin with a hello")
 	}
-	if hello.OldestVersion > protocol.Version {
-		return hello, errtext.Errorf("%w: the client needs protocol version %d, and the server has %d; upgrade the server",
-			protocol.ErrUnsupported, hello.OldestVersion, protocol.Version)
-	}
-	return hello, nil
+	return hello, hello.CheckRelease()
 }
 
 // authenticate returns the identity of a client. secured is nil on a Unix socket, which relies on file permissions.
@@ -239,15 +210,8 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 		ID: strings.ToLower(rand.Text()[:12]), Name: hello.Name, Address: addressOf(conn.raw),
 		Program: printable(hello.Program), Host: printable(hello.Host), PID: hello.PID, Since: s.clock.Shown(),
 	})
-	if slices.Contains(hello.Features, protocol.FeaturePieces) && slices.Contains(features, protocol.FeaturePieces) {
-		c.link.Pace(s.Lease, conn.roundTrip)
-	}
 	c.limited = limited
-	c.grantLeases(hello)
-	c.readsAddedTo = slices.Contains(hello.Features, protocol.FeatureAddedTo)
 	c.readsStaleAt = slices.Contains(hello.Features, protocol.FeatureStaleAt)
-	c.dropsTransient = c.confirmsEarly() && !slices.Contains(hello.Features, protocol.FeatureEarlyConfirms)
-	c.takesHandles = slices.Contains(hello.Features, protocol.JournalValue.Name)
 	c.workerName = backend.ProcessName(hello.Program, hello.Host, hello.PID)
 	c.known = protocol.KnownSettings(hello.Features)
 	c.newcomer = s.waivers.take(c.clientName(), &c.suspects.Probation)

@@ -30,7 +30,6 @@ type pendingWatch struct {
 // here.
 func (c *session) watch(ctx context.Context, r *request, encoded []byte) {
 	answer := func(t backend.Tracked, err error) {
-		c.showJournal(&t.Journal)
 		r.finish(codec.Append(codec.Append(nil, err), t))
 	}
 	a, err := codec.DecodeArguments[protocol.Watching](encoded)

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/boursemq/bourse/internal/backend"
@@ -25,8 +24,7 @@ func (d *consumer) openJournal(ctx context.Context, a protocol.Recording) (model
 	if !d.holds(a.Ticket) {
 		return model.OpenedJournal{}, errOutOfRange
 	}
-	opened, err := d.OpenJournal(ctx, a.Ticket)
-	return opened, cmp.Or(err, d.s.checkJournal(opened.Journal))
+	return d.OpenJournal(ctx, a.Ticket)
 }
 
 func (d *consumer) record(ctx context.Context, a protocol.Recording) (model.JournalEntry, error) {
@@ -37,5 +35,5 @@ func (d *consumer) record(ctx context.Context, a protocol.Recording) (model.Jour
 	if entry.Kind.EndsDelivery() && d.pulled != nil {
 		d.s.unregister(d)
 	}
-	return entry, cmp.Or(err, d.s.checkJournal(model.NewJournal(0).With(entry)))
+	return entry, err
 }

@@ -11,9 +11,9 @@ import (
 )
 
 // sendOvertaking takes the place of send while the link is full. It sends only what may overtake the frames that are waiting there, see
-// protocol.FeaturePieces, and leaves the rest in the outbox.
+// protocol.IsPrompt, and leaves the rest in the outbox.
 func (c *session) sendOvertaking() {
-	if !c.link.Paced() || c.link.Excess() >= maxBacklog {
+	if c.link.Excess() >= maxBacklog {
 		return
 	}
 	c.mu.Lock()

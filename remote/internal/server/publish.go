@@ -156,7 +156,6 @@ func (c *session) submit(with *submitter, d *decodedPublish, mayBlock bool) bool
 	with.stamp = d.stamp
 	with.stamp.Sender = with.sender
 	id := model.MessageID{Instance: d.id.Instance, Number: d.id.Number, Stamp: &with.stamp}
-	d.m.Transient = d.m.Transient && !c.dropsTransient
 	pending := c.backend.Relay(with.ctx.of(d.pool), d.m, id, mayBlock, d.request)
 	c.mu.Lock()
 	d.cancel = nil
@@ -207,7 +206,7 @@ func (c *session) submitBlocked(to protocol.Lane) {
 }
 
 // senderOf derives the sender of a stamp from the client's name and the sender that it claims. A client that used another client's sender
-// could make the queues drop that client's publishes as duplicates. The message IDs of an earlier release reveal senders.
+// could make the queues drop that client's publishes as duplicates. Message IDs in old data reveal senders.
 //
 // A client on a Unix socket with all permissions keeps its sender. It may be a relaying server that has derived the sender already, and
 // whose own client later resends to this process directly.
@@ -249,8 +248,8 @@ func (r *request) Published(accepted model.Acceptance, err error) {
 		return
 	}
 	r.s.published.Add(1)
-	if accepted.Duplicate || len(accepted.AddedTo) > 0 && r.s.readsAddedTo {
-		r.finish(accepted.AppendTo(codec.Append[error](nil, nil))) // to an older client this is a confirm like any other
+	if accepted.Duplicate || len(accepted.AddedTo) > 0 {
+		r.finish(accepted.AppendTo(codec.Append[error](nil, nil)))
 		return
 	}
 	r.finish(nil)

@@ -199,9 +199,7 @@ func (c *session) peekIn(ctx context.Context, visible backend.Querier, l backend
 	if err := c.mayLocate(ctx, l); err != nil {
 		return backend.Browsed{}, err
 	}
-	m, err := visible.Peek(ctx, l)
-	c.showJournal(&m.Journal)
-	return m, err
+	return visible.Peek(ctx, l)
 }
 
 func revisionOf(l backend.Locator, m *backend.Browsed) backend.Revision {
@@ -274,9 +272,6 @@ func (c *session) browse(ctx context.Context, r backend.BrowseRequest) (page pro
 	if err == nil {
 		page.Messages, page.Next, err = c.visible().Browse(ctx, r, nil)
 	}
-	for i := range page.Messages {
-		c.showJournal(&page.Messages[i].Journal)
-	}
 	return page, err
 }
 
@@ -291,7 +286,6 @@ func (c *session) arrivals(ctx context.Context, a protocol.Following) (found bac
 	found, err = c.visible().Arrivals(ctx, a.Queue, a.After, a.Limit)
 	var bodies [][]byte
 	for i := range found.Messages {
-		c.showJournal(&found.Messages[i].Journal)
 		bodies = append(bodies, found.Messages[i].Message.Body)
 	}
 	outbound.AccountOf(ctx).Arrange(bodies)
@@ -310,7 +304,5 @@ func (c *session) track(ctx context.Context, a protocol.Tracking) (backend.Track
 	if err := c.mayTrack(ctx, a.Queue); err != nil {
 		return backend.Tracked{}, err
 	}
-	t, err := c.backend.Track(ctx, a.Queue, a.ID, a.Durable)
-	c.showJournal(&t.Journal)
-	return t, err
+	return c.backend.Track(ctx, a.Queue, a.ID, a.Durable)
 }

@@ -2,11 +2,8 @@ package server
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -23,9 +20,7 @@ func init() {
 		}
 		return c.backend.EraseHistory(ctx, e)
 	})
-	handleAction(protocol.NeedLargeValues, atOnce, func(c *session, ctx context.Context, _ protocol.None) error {
-		return c.backend.NeedLargeValues(ctx)
-	})
+	handleAction(protocol.NeedLargeValues, atOnce, func(*session, context.Context, protocol.None) error { return nil })
 	// As a large result it waits for a slot, so a thousand jobs that wake up together do not all have a value in the server's memory.
 	handle(protocol.JournalValue, largeResult, (*session).journalValue)
 }
@@ -44,27 +39,3 @@ func (c *session) journalValue(ctx context.Context, a protocol.Fetching) (string
 
 // WorkerName implements backend.Worker.
 func (d *consumer) WorkerName() string { return d.s.workerName }
-
-var errOldClient = errtext.Errorf("the job has a value of more than %d bytes, which needs a later release of bourse in this worker: %w",
-	model.MaxValueBytes, backend.ErrUnsupported)
-
-// checkJournal returns an error if the client would take a handle in j for a value.
-func (c *session) checkJournal(j model.Journal) error {
-	if !c.takesHandles && j.HasLargeValue() {
-		return errOldClient
-	}
-	return nil
-}
-
-// showJournal replaces the handles in a journal that is only shown by an explanation, if the client does not know them.
-func (c *session) showJournal(j *model.Journal) {
-	if c.takesHandles {
-		return
-	}
-	*j = j.ChangeValues(func(value string) string {
-		if model.IsHandle(value) {
-			return fmt.Sprintf(`"bourse: this value has %d bytes, and needs a client of a later release"`, model.ValueBytes(value))
-		}
-		return value
-	})
-}

@@ -4,6 +4,7 @@ package server
 // reason. Method: a client that writes frames by hand, and a fuzzer that starts from one valid request of each kind.
 
 import (
+	"bytes"
 	"context"
 	"maps"
 	"net"
@@ -56,7 +57,7 @@ func withRawClient(t *testing.T, f func(c *rawClient)) {
 		require.NoError(t, d.Reject(""))
 		c.srv, err = New(backend.PartsOf(c.b), Config{Lease: time.Minute, MaxClients: 2})
 		require.NoError(t, err)
-		require.NoError(t, c.greet(protocol.Hello{Version: protocol.Version}).Refusal)
+		require.NoError(t, c.greet(helloWith()).Refusal)
 		go c.read() // ends with the connection
 		options := backend.AttachOptions{Prefetch: 2, Credit: 1}
 		c.send(protocol.FrameCall, callOf(1, protocol.Attach, protocol.Attaching{Consumer: 1, Queue: "q", Options: options}))
@@ -84,17 +85,40 @@ func (c *rawClient) greet(hello protocol.Hello) protocol.Welcome {
 	return w
 }
 
-func (c *rawClient) read() {
+// readFrames passes the server's frames to handle until the connection ends. Like a link, it answers marks and joins pieces.
+func (c *rawClient) readFrames(handle func(kind byte, body []byte)) {
+	const ack, mark, piece = 0, 254, 255
+	conn, received := c.conn, 0
+	var pieces []byte
 	for {
-		kind, body, err := link.ReadOne(c.conn, protocol.MaxAnswerBytes)
+		kind, body, err := link.ReadOne(conn, protocol.MaxAnswerBytes)
 		if err != nil {
 			return
 		}
+		received += link.HeaderBytes + len(body)
+		switch kind {
+		case mark:
+			frame := link.Finish(wire.AppendUvarint(link.AppendHeader(nil, ack), uint64(received)), 0)
+			go func() { _, _ = conn.Write(frame) }() // ends with the connection at the latest
+		case piece:
+			pieces = append(pieces, body...)
+			if kind, body, err := link.ReadOne(bytes.NewReader(pieces), protocol.MaxAnswerBytes); err == nil {
+				pieces = nil
+				handle(kind, body)
+			}
+		default:
+			handle(kind, body)
+		}
+	}
+}
+
+func (c *rawClient) read() {
+	c.readFrames(func(kind byte, body []byte) {
 		if r := wire.NewReader(body); kind == protocol.FrameEnd {
 			end, _ := codec.Read[protocol.End](&r)
 			c.end <- end
 		}
-	}
+	})
 }
 
 func (c *rawClient) send(kind byte, body []byte) {
@@ -130,7 +154,6 @@ func TestMalformedInputEndsOnlyThatSession(t *testing.T) {
 		"a server's frame":  {protocol.FrameConfirms, nil, "unknown frame kind"},
 		"a call":            {protocol.FrameCall, callOf(firstFreeID, protocol.Call[int, int]{Name: "open"}, 0), `unknown call "open"`},
 		"its arguments":     {protocol.FrameCall, callOf(firstFreeID, protocol.Call[int, int]{Name: "purge"}, 7), "arguments of purge"},
-		"an old id":         {protocol.FramePublish, publishOf(1, model.Message{}), "follows request"},
 		"half a publish":    {protocol.FramePublish, valid[:len(valid)/2], "malformed publish"},
 		"a settlement":      {protocol.FrameCommand, settle(backend.Settlement{Verdict: 9}), "out of range"},
 		"a pause":           {protocol.FrameCommand, settle(backend.Settlement{Verdict: 1, Pause: 1 << 62}), "out of range"},
@@ -149,31 +172,56 @@ func TestMalformedInputEndsOnlyThatSession(t *testing.T) {
 				<-time.After(2 * time.Second)
 				after := brokertest.Stats(t, client.b, "q")
 				require.Equal(t, []any{before.Enqueued, before.Acked, 0}, []any{after.Enqueued, after.Acked, after.Unacked})
-				require.NoError(t, client.greet(protocol.Hello{Version: protocol.Version}).Refusal)
+				require.NoError(t, client.greet(helloWith()).Refusal)
 				require.NoError(t, client.conn.Close())
 			})
 		})
 	}
 }
 
+// stalledPurges is a backend whose Purge waits for the end of the session.
+type stalledPurges struct{ backend.Backend }
+
+func (stalledPurges) Purge(ctx context.Context, _ string) (int, error) {
+	<-ctx.Done()
+	return 0, ctx.Err()
+}
+
 func TestUnansweredRequestsAreBounded(t *testing.T) {
-	withRawClient(t, func(c *rawClient) {
-		for id := range uint64(protocol.MaxCalls + 1) { // each waits for the ack of the delivery
-			require.Empty(t, c.end)
-			c.send(protocol.FrameCall, callOf(firstFreeID+id, protocol.Drain, protocol.Consumer{Consumer: 1}))
+	withRawClient(t, func(first *rawClient) {
+		c := &rawClient{T: first.T, end: make(chan protocol.End, 1)}
+		parts := backend.PartsOf(first.b)
+		parts.Backend = stalledPurges{parts.Backend}
+		var err error
+		c.srv, err = New(parts, Config{Lease: time.Minute, MaxClients: 1})
+		require.NoError(c, err)
+		require.NoError(c, c.greet(helloWith()).Refusal)
+		go c.read() // ends with the connection
+		for id := range uint64(protocol.MaxCalls + 1) {
+			require.Empty(c, c.end)
+			c.send(protocol.FrameCall, callOf(1+id, protocol.Purge, protocol.Queue{Queue: "q"}))
 		}
-		require.Contains(t, (<-c.end).Reason, "unanswered")
+		require.Contains(c, (<-c.end).Reason, "bytes are unanswered")
+	})
+}
+
+func TestTheIDOfAnUnansweredRequestIsRefused(t *testing.T) {
+	withRawClient(t, func(c *rawClient) {
+		for range 2 { // the call waits for the ack of the delivery
+			require.Empty(c, c.end)
+			c.send(protocol.FrameCall, callOf(firstFreeID, protocol.WatchDrain, protocol.Consumer{Consumer: 1}))
+		}
+		require.Contains(c, (<-c.end).Reason, "repeats the id")
 	})
 }
 
 func TestVersions(t *testing.T) {
 	withRawClient(t, func(c *rawClient) {
 		require.ErrorIs(t, c.greet(protocol.Hello{Version: 3, OldestVersion: 2}).Refusal, protocol.ErrUnsupported)
-		w := c.greet(protocol.Hello{Version: 2, OldestVersion: 1, Features: []string{"later"}})
+		w := c.greet(protocol.Hello{Version: 2, OldestVersion: 1, Features: helloWith("later").Features})
 		require.NoError(t, w.Refusal)
-		want := append(slices.Sorted(maps.Keys(handlers)), protocol.FeatureJobs, protocol.FeatureAMQP, protocol.FeaturePieces)
-		want = append(want, protocol.FeatureGrace, protocol.FeatureHandlers)
-		require.Equal(t, append(want, protocol.SettingFeatures()...), w.Features)
+		require.Equal(t, slices.Sorted(maps.Keys(protocol.Signatures)), slices.Sorted(maps.Keys(handlers)))
+		require.Equal(t, protocol.ServerFeatures(), w.Features)
 		require.NoError(t, c.conn.Close())
 	})
 }
@@ -312,11 +360,11 @@ func TestOnlyAnOperatorGetsASessionWithoutAMajority(t *testing.T) {
 			var err error
 			c.srv, err = New(parts, Config{Lease: time.Minute, MaxClients: 2})
 			require.NoError(t, err)
-			refusal := c.greet(protocol.Hello{Version: protocol.Version}).Refusal
+			refusal := c.greet(helloWith()).Refusal
 			require.ErrorIs(t, refusal, engine.ErrNoQuorum)
 			require.ErrorContains(t, refusal, "node 2 is down")
 
-			require.NoError(t, c.greet(protocol.Hello{Version: protocol.Version, Features: []string{protocol.FeatureOperator}}).Refusal)
+			require.NoError(t, c.greet(helloWith(protocol.FeatureOperator)).Refusal)
 			go c.read() // ends with the connection
 			c.send(protocol.FrameCall, callOf(1, protocol.Stats, protocol.None{}))
 			require.Empty(t, c.end)

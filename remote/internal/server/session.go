@@ -50,10 +50,7 @@ type session struct {
 	suspects             suspect.Gate
 	known                model.Known // the queue settings that the client knows
 	newcomer             bool        // see waivers.take
-	takesHandles         bool        // it knows protocol.JournalValue
 	workerName           string
-	dropsTransient       bool // the backend confirms early, and the client lacks protocol.FeatureEarlyConfirms
-	readsAddedTo         bool // the client has protocol.FeatureAddedTo
 	readsStaleAt         bool // the client has protocol.FeatureStaleAt
 	limited              bool // see servesOnlyOperator
 
@@ -64,7 +61,6 @@ type session struct {
 	lease     *time.Timer
 	suspect   bool // the last check of the lease found it nearly over
 	ending    *ending
-	lastID    uint64 // the highest id of a request
 	accepted  uint64 // the highest id of a request that was not ignored
 	requests  map[uint64]*request
 	budgets   [3]protocol.Budget // by request.class
@@ -109,9 +105,10 @@ func newSession(s *Server, conn *connection, local bool, who backend.ClientStats
 		wake: make(chan struct{}, 1), over: make(chan struct{}), gone: make(chan struct{}), results: newResultSlots(),
 		requests: map[uint64]*request{}, consumers: map[uint64]*consumer{}, inboxes: map[model.QueueID]backend.Consumer{},
 	}
-	c.link = link.New(c.notify)
+	c.link = link.New(c.notify, s.Lease, conn.roundTrip)
 	c.link.Broken = c.bodyGone
 	c.link.KeepAlive = s.Lease / 4 // longer than the interval between pings
+	c.leases.getter = s.backend.NewGetter(c.leaseOf(c.secret, 0))
 	c.calling, c.abort = context.WithCancel(context.Background())
 	return c
 }
@@ -216,12 +213,11 @@ func (c *session) handle(kind byte, body []byte) error {
 func (c *session) admitLocked(id uint64, class, bytes int) (*request, error) {
 	limit := [...]int{publishing: protocol.MaxPublishes, calling: protocol.MaxCalls, watching: protocol.MaxWatches}[class]
 	switch {
-	case id <= c.lastID && (!c.link.Paced() || c.requests[id] != nil): // on a paced link, a prompt call overtakes other requests
-		return nil, link.Violation("request %d follows request %d", id, c.lastID)
+	case c.requests[id] != nil:
+		return nil, link.Violation("request %d repeats the id of an unanswered request", id)
 	case !c.budgets[class].Admits(limit):
 		return nil, link.Violation("more than %d requests or %d bytes are unanswered", limit, protocol.MaxRequestBytes)
 	}
-	c.lastID = max(c.lastID, id)
 	if c.ending != nil {
 		return nil, nil
 	}

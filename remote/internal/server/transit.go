@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// transit tracks the deliveries of a consumer that are waiting in a paced link, whole or in part. They have left the backend's buffer, and
+// transit tracks the deliveries of a consumer that are waiting in the link, whole or in part. They have left the backend's buffer, and
 // the client does not know them yet, so only the server can extend them. It is owned by the sender, except for asked.
 type transit struct {
 	deliveries []transitDelivery // oldest first; those at the front may have left the link since
@@ -62,7 +62,7 @@ func (d *consumer) inTransit(t backend.Ticket) bool {
 // askExtension makes the sender call extendInTransit. It runs on the reader.
 func (d *consumer) askExtension(by time.Duration, limit model.Instant) {
 	c := d.s
-	if !c.link.Paced() || d.transit.asked.Swap(&extension{by: by, limit: limit}) != nil {
+	if d.transit.asked.Swap(&extension{by: by, limit: limit}) != nil {
 		return
 	}
 	c.mu.Lock()

@@ -1,4 +1,4 @@
-// Command compatible is the server and the client of `.ci/compatible clients`. It is built with an earlier release and with this one, so
+// Command compatible is the server and the client of `.ci/compatible clients`. It is built with another commit and with this one, so
 // it uses only the API of both.
 //
 //	compatible serve DIR       serves a broker until its input ends, and prints its address
