@@ -30,8 +30,7 @@ import (
 // In a cluster any node writes the backup of the whole cluster, in the same format. It needs a majority of each Raft group to begin:
 // without one it fails with ErrNoQuorum when ctx ends. It reads the queues that it does not store from other nodes, and fails with
 // ErrNoQuorum too if such a node stops meanwhile. Replicas may move, and a node that leaves waits up to 10 minutes for the backup. If one
-// write to w blocks for 5 minutes, the replicas that have moved are freed, and the backup fails. It fails with ErrOldMember until the
-// feature any_node is enabled.
+// write to w blocks for 5 minutes, the replicas that have moved are freed, and the backup fails.
 //
 // Backup verifies all data, and fails with a *storage.CorruptError at a corrupt message. Find that message with Browse and Cancel it to
 // back up the rest. Other errors: an *InvalidError for a custom Engine, ErrClosed, ErrStorage, ctx.Err() or the error of w. Restore

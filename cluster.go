@@ -88,7 +88,7 @@ func (b *Broker) RemoveNode(ctx context.Context, node uint64) error {
 //
 // A removal can be cancelled while the member's Stage is engine.StageLeaving, which lasts until it has neither replicas nor a needed vote.
 //
-// Errors: ErrRemovalFinal after that, ErrOldMember, and those of RemoveNode. After ErrUnknownOutcome, repeat the call.
+// Errors: ErrRemovalFinal after that, and those of RemoveNode. After ErrUnknownOutcome, repeat the call.
 func (b *Broker) CancelRemoval(ctx context.Context, node uint64) error {
 	if err := b.backend.CancelRemoval(b.guard.Shield(ctx), node); err != nil {
 		return errorf("cancel the removal of node %s: %w", b.nodeName(ctx, node), err)
@@ -119,8 +119,8 @@ func (b *Broker) SetVoters(ctx context.Context, voters int) error {
 // every queue on every member then removes the surplus replicas and spreads the others, a few at a time. It cannot return to storing every
 // queue everywhere. Rebalance returns nil once the setting is durable. ClusterStats.Moves shows the progress.
 //
-// Errors: an *InvalidError for another number, for a single process and for a cluster with fixed members; ErrOldMember, ErrNoQuorum or
-// ErrClosed. After ErrUnknownOutcome, repeat the call.
+// Errors: an *InvalidError for another number, for a single process and for a cluster with fixed members; ErrNoQuorum or ErrClosed. After
+// ErrUnknownOutcome, repeat the call.
 func (b *Broker) Rebalance(ctx context.Context, replicas int) error {
 	if err := b.backend.Rebalance(b.guard.Shield(ctx), replicas); err != nil {
 		return errorf("rebalance to %d replicas: %w", replicas, err)
@@ -151,8 +151,8 @@ func (b *Broker) PauseMoves(ctx context.Context, paused bool) error {
 //
 // Errors: ErrNotSafeToStop with the reason when ctx ends, or with opts.NoWait; a call within the next two seconds keeps the node's place.
 // Where waiting cannot help, the error comes at once: ErrUnsafeChange in a cluster of two, or when all running nodes are being stopped and
-// the others are not expected back; ErrNoQuorum if the majority is lost already; ErrOldMember; ErrClosed; or an *InvalidError for opts, and
-// for a cluster with fixed members.
+// the others are not expected back; ErrNoQuorum if the majority is lost already; ErrClosed; or an *InvalidError for opts, and for a cluster
+// with fixed members.
 func (b *Broker) ReserveStop(ctx context.Context, opts StopOptions) (StopReservation, error) {
 	reservation, err := b.reserveStop(ctx, opts)
 	if err != nil {
@@ -189,7 +189,7 @@ func (b *Broker) reserveStop(ctx context.Context, opts StopOptions) (StopReserva
 // have a surviving replica. Any node can be asked.
 //
 // Errors: an *InvalidError with the remedy if the queue is not stopped or has no surviving replica, for a single process, and if every
-// member stores every queue; ErrNotFound, ErrOldMember, ErrNoQuorum or ErrClosed.
+// member stores every queue; ErrNotFound, ErrNoQuorum or ErrClosed.
 func (b *Broker) PlanRevival(ctx context.Context, queue string) (engine.RevivalPlan, error) {
 	plan, err := b.backend.PlanRevival(b.guard.Shield(ctx), queue)
 	if err != nil {

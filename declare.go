@@ -154,7 +154,7 @@ func (b *Broker) Update(ctx context.Context, d Declaration) error {
 // After ErrUnknownOutcome, all or none of the changes were made: call Reconcile again. After any other error nothing has changed. Errors
 // are those of Declare, but a *PreconditionError lists only fields that cannot change: those that Update names, and all of an
 // Exchange but Alternate and Delayed.
-// In a cluster even a dry run needs a quorum, and ErrOldMember names a member whose release cannot apply the call.
+// In a cluster even a dry run needs a quorum.
 func (b *Broker) Reconcile(ctx context.Context, opts ReconcileOptions, declarations ...Declaration) ([]Change, error) {
 	if err := backend.ReconcileOptions(opts).Check(); err != nil {
 		return nil, errorf("reconcile: %w", err)
@@ -208,8 +208,7 @@ type ReconcileOptions struct {
 	// cannot revert the settings. The broker stores the highest Version. A call with a lower one only logs a warning, and returns no
 	// changes and no error. It creates nothing, and does not end the hold of Options.ScheduleWait.
 	//
-	// Version 0 always applies, and leaves the stored version unchanged. To roll settings back, use 0 or a higher Version. While a cluster
-	// member runs an earlier release of bourse, a Version is refused with ErrOldMember.
+	// Version 0 always applies, and leaves the stored version unchanged. To roll settings back, use 0 or a higher Version.
 	Version uint64
 	// VersionKey keeps separate versions per program or module; default PrunePrefix. The limit is 1,000 keys of up to MaxNameBytes.
 	VersionKey string
@@ -329,7 +328,7 @@ func (b *Broker) Delete(ctx context.Context, ds ...Declaration) error {
 // custom Engine has a separate log per queue; ErrTooMany above MaxDeclarations.
 //
 // In a cluster and at a Transient queue, publishes (IfEmpty) and new consumers (IfUnused) wait while the conditions are checked, for a few
-// seconds if this node dies meanwhile. A cluster returns ErrOldMember until it has the feature delete_if, or amqp for a Transient queue.
+// seconds if this node dies meanwhile.
 func (b *Broker) DeleteIf(ctx context.Context, only DeleteOnly, declarations ...Declaration) error {
 	var conditions model.RemoveOnly
 	if only.IfUnused {

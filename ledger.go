@@ -365,7 +365,7 @@ func (p Progress) IsZero() bool { return p.Done == 0 && p.Total == 0 && len(p.Ch
 // message (see Dedup) clears it, and it is not part of a message that is published again. It counts against Options.MemoryLimit.
 //
 // Errors: an *InvalidError if p exceeds a limit; ErrStaleDelivery if the broker has ended the delivery, so that a handler which has missed
-// its deadline cannot overwrite the checkpoint of the next attempt; ErrUnknownDelivery if it is settled; ErrDiskFull; ErrOldMember; and
+// its deadline cannot overwrite the checkpoint of the next attempt; ErrUnknownDelivery if it is settled; ErrDiskFull; and
 // ErrUnknownOutcome, after which either the old or the new progress is stored.
 func (d *Delivery) SaveProgress(ctx context.Context, p Progress) error {
 	err := d.unacked.Check()

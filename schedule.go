@@ -19,8 +19,7 @@ import (
 // Each run publishes one message. Its ID is the schedule's name, "@" and the scheduled time, such as nightly@2030-01-01T03:00:00Z. Its
 // Timestamp is the scheduled time, even if the run is late.
 //
-// Each run happens exactly once, also in a cluster. It is at-least-once, with the same ID, in three cases: for the transient queues of a
-// single process, in a cluster that has not enabled engine.FeatureAnyNode, and with other engines that have a separate log per queue.
+// Each run happens exactly once, also in a cluster. It is at-least-once, with the same ID, for the transient queues of a single process.
 //
 // If the message cannot be stored, for example because its queue is full or does not exist, the schedule retries until it succeeds, and
 // runs that become due meanwhile count as missed. A run that a publish would drop, or whose exchange does not exist, is dropped and counted
@@ -135,7 +134,7 @@ type ScheduleStats struct {
 // PauseSchedule stops the runs of a schedule until ResumeSchedule, and returns when that is durable. It is idempotent. The pause survives
 // restarts, Update and Reconcile. Jobs that the schedule has published stay, and a run that is just being published completes.
 //
-// Errors: ErrNotFound, ErrOldMember, ErrClosed, ErrStorage, ErrNotLeader, or ErrUnknownOutcome if ctx ends first.
+// Errors: ErrNotFound, ErrClosed, ErrStorage, ErrNotLeader, or ErrUnknownOutcome if ctx ends first.
 func (b *Broker) PauseSchedule(ctx context.Context, name string) error {
 	return scheduleError("pause", name, b.backend.ControlSchedule(ctx, model.ScheduleChange{Name: name, Action: model.SchedulePause}))
 }

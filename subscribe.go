@@ -233,7 +233,7 @@ func (s *Subscription) SetPrefetch(ctx context.Context, n int) error {
 // messages are requeued. When Cancel returns, the queue no longer counts the subscription: another may be the active or the exclusive
 // consumer, and if it was the last, a queue with AutoDelete or DeleteOnCancel is gone.
 //
-// Settle the remaining deliveries as usual, and then call Drain or Close. Errors are those of Drain, and in a cluster ErrOldMember.
+// Settle the remaining deliveries as usual, and then call Drain or Close. Errors are those of Drain.
 func (s *Subscription) Cancel(ctx context.Context) error {
 	err := s.from.Finish(ctx, backend.Consumer.Cancel)
 	if err == nil {

@@ -80,7 +80,7 @@ type DefinitionsOptions struct {
 
 	// AMQP keeps the settings that the listener of package amqp compares when a client declares an object again: the flags of exchanges,
 	// the type x-delayed-message, Queue.DeleteOnCancel, Queue.AllowGet, DeadLetter.EmptyKey and DeadLetter.DefaultExchange. The Note of an
-	// object names the settings that come from a policy, which the listener does not compare. A cluster needs the feature amqp for these.
+	// object names the settings that come from a policy, which the listener does not compare.
 	// Read then also gives bourse.MaxAckDeadline to the queues without a consumer timeout.
 	//
 	// With Import, a new queue equals one that a client declares. It keeps its type, its strict length limits and the two priorities of a

@@ -17,10 +17,8 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/admin/internal/definitions"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/admintest"
 	"github.com/boursemq/bourse/internal/test/inspect"
-	"github.com/boursemq/bourse/internal/test/resizetest"
 )
 
 var forAMQP = admin.DefinitionsOptions{AMQP: true}
@@ -155,29 +153,6 @@ func TestDefinitionsFlagsKeepEarlierImports(t *testing.T) {
 		require.ErrorIs(t, err, bourse.ErrPrecondition, "no import has declared %+v", other)
 		importInto(t, declaredBroker(t, other), flagsFile)
 	}
-}
-
-// upgrading is a cluster whose node 2 lacks the feature amqp.
-type upgrading struct{ *placer }
-
-func (upgrading) Agree() []engine.Feature {
-	return engine.Features()[:slices.Index(engine.Features(), engine.FeatureAMQP)]
-}
-
-func (u upgrading) Lacking(f engine.Feature) []uint64 {
-	if slices.Contains(u.Agree(), f) {
-		return nil
-	}
-	return []uint64{2}
-}
-
-func TestDefinitionsFlagsDuringAnUpgrade(t *testing.T) {
-	f := newFixtureWith(t, bourse.Options{Engine: upgrading{&placer{Resizer: resizetest.New(t)}}})
-	_, err := forAMQP.Import(f.ctx, f.b, strings.NewReader(flagsFile))
-	require.ErrorIs(t, err, bourse.ErrOldMember)
-	require.Equal(t, admintest.AsImported(flagsEarlier...), importInto(t, f.b, flagsFile).Declarations)
-	require.Equal(t, admintest.AsImported(bourse.Queue{Name: "q"}),
-		importInto(t, f.b, `{"queues":[{"name":"q","durable":false}]}`).Declarations)
 }
 
 func TestDefinitionsTransientInACluster(t *testing.T) {

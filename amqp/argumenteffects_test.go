@@ -14,10 +14,10 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
+	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
@@ -259,28 +259,29 @@ func TestDelayedExchangeHoldsItsMessages(t *testing.T) {
 	}
 }
 
-// earlierBackend refuses the settings of the feature amqp_parity until upgraded is closed.
+// earlierBackend declares queues and exchanges as old data has them, until upgraded is closed.
 type earlierBackend struct {
 	backend.Backend
 	upgraded chan struct{}
 }
 
-func (b earlierBackend) refuses(ds ...model.Declaration) error {
-	for _, d := range ds {
-		select {
-		case <-b.upgraded:
-		default:
-			if field := model.FieldNeeding(d, engine.FeatureAMQPParity); field != "" {
-				return &engine.FeatureError{Field: field, Feature: engine.FeatureAMQPParity}
-			}
-		}
-	}
-	return nil
-}
-
 func (b earlierBackend) Declare(ctx context.Context, ds []model.Declaration) error {
-	if err := b.refuses(ds...); err != nil {
-		return err
+	select {
+	case <-b.upgraded:
+		return b.Backend.Declare(ctx, ds)
+	default:
+	}
+	for i, d := range ds {
+		switch d := d.(type) {
+		case model.Settings:
+			d.StrictLimits = false
+			d.QuorumPriorities = false
+			d.Priorities = 1
+			ds[i] = d
+		case route.Exchange:
+			d.Delayed = false
+			ds[i] = d
+		}
 	}
 	return b.Backend.Declare(ctx, ds)
 }
@@ -304,8 +305,8 @@ func TestEarlierDeclarationsAreUpgraded(t *testing.T) {
 	require.False(t, changed.StrictLimits || changed.QuorumPriorities)
 	changed.MaxRetries = 3
 	require.NoError(t, b.Update(t.Context(), changed))
-	p.refused(method{ID: frame.QueueDeclare, Queue: "zero", Table: table("x-max-length", 0)}, preconditionFailed, "amqp_parity")
 	close(earlier.upgraded)
+	s.server.vhosts["/"].upgrades.done.Store(false) // as at a start
 	unlock()
 
 	testenv.Until(t, func() bool {

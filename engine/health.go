@@ -17,7 +17,7 @@ type MemberStats struct {
 	// Stop says whether the member holds a reservation to stop, or waits for one.
 	Stop  StopState
 	Stage MemberStage
-	// Demotable reports whether it can turn from a voter into a spare. That needs FeatureNamedNodes, and a log store other than Pebble.
+	// Demotable reports whether it can turn from a voter into a spare. That needs a log store other than Pebble.
 	Demotable bool
 	// LastContact is the time since the member last responded. It is 0 for this node, and negative if the member has not responded since
 	// this node started.
@@ -37,7 +37,7 @@ type MemberState string
 
 // The states of a member.
 const (
-	MemberUp         MemberState = "up"          // has caught up; for a release that reports no state: is reachable
+	MemberUp         MemberState = "up"          // has caught up
 	MemberCatchingUp MemberState = "catching_up" // responds, but lags in some Raft group or cannot reach a quorum
 	MemberJoining    MemberState = "joining"     // responds, but does not vote: waiting to form the cluster or to rejoin
 	MemberDegraded   MemberState = "degraded"    // responds, but its disk is too full to store entries, hangs or cannot be read

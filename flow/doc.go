@@ -16,8 +16,7 @@
 // and Results, and extends its flow with Add. After a failure, Retry and Skip continue a flow, or Flow.OnFailure undoes its work.
 //
 // All functions work with a broker in memory, on disk, behind package remote or in a cluster, and may be called concurrently. Beside their
-// own errors they return bourse.ErrClosed, ErrStorage, ErrNoQuorum and ctx.Err(), and ErrOldMember while a member of the cluster runs a
-// release without flows. docs/topics/flows.md is the manual.
+// own errors they return bourse.ErrClosed, ErrStorage, ErrNoQuorum and ctx.Err(). docs/topics/flows.md is the manual.
 //
 // # Permissions
 //

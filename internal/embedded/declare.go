@@ -140,7 +140,7 @@ func (b *Broker) Update(ctx context.Context, d model.Declaration) error {
 		err = b.checkSchedules(ctx, ds)
 	}
 	if err == nil {
-		err = b.checkReplicas(ctx, ds)
+		err = b.needSettings(ctx, ds)
 	}
 	if err == nil {
 		err = b.early.awaitDeclared(ctx, ds) // a new limit must not refuse them

@@ -24,17 +24,30 @@ func (b *Broker) awaitTime(ctx context.Context, m *model.Message) error {
 	return nil
 }
 
-// checkReplicas waits until this node takes calls. It returns an error unless the cluster has the nodes that ds ask for.
-func (b *Broker) checkReplicas(ctx context.Context, ds []model.Declaration) error {
+// needSettings waits until this node takes calls. It returns nil once all replicas can read ds, and the cluster has the nodes that they ask
+// for. It clears in ds the settings of bourse.JobQueue that the cluster cannot have yet.
+func (b *Broker) needSettings(ctx context.Context, ds []model.Declaration) error {
 	if !b.Replicas.SeparateLogs {
 		return nil
 	}
 	if err := b.Mode.AwaitReadyUnlessFull(b.Guard.Shield(ctx)); err != nil {
 		return err
 	}
+	need := func(s *model.Setting) error { return b.Mode.Need(ctx, s.Since, "Queue."+s.Name) }
+	lacks := func(s *model.Setting) bool { return s.Since != "" && errors.Is(need(s), engine.ErrInvalid) }
+	if omitted := model.OmitOptional(ds, lacks); omitted != nil {
+		b.Log.Info("JobQueue goes without settings that the cluster lacks; after its upgrade, Update adds them", "settings", omitted)
+	}
 	for _, d := range ds {
-		if q, ok := d.(model.Settings); ok {
-			if err := b.Replicas.CheckReplicas(ctx, &q); err != nil {
+		q, ok := d.(model.Settings)
+		if !ok {
+			continue
+		}
+		if err := b.Replicas.CheckReplicas(ctx, &q); err != nil {
+			return err
+		}
+		for _, s := range q.Gated() {
+			if err := need(s); err != nil {
 				return err
 			}
 		}
@@ -42,12 +55,12 @@ func (b *Broker) checkReplicas(ctx context.Context, ds []model.Declaration) erro
 	return nil
 }
 
-// checkPlacement is checkReplicas, and also refuses new queues that the engine cannot hold.
+// checkPlacement is needSettings, and also refuses new queues that the engine cannot hold.
 func (b *Broker) checkPlacement(ctx context.Context, ds []model.Declaration) error {
 	if !b.Replicas.SeparateLogs {
 		return nil
 	}
-	if err := b.checkReplicas(ctx, ds); err != nil {
+	if err := b.needSettings(ctx, ds); err != nil {
 		return err
 	}
 	for _, d := range ds {

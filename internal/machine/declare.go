@@ -103,7 +103,7 @@ func (m *Machine) removable(only model.RemoveOnly, ds []model.Declaration, seale
 		switch d := d.(type) {
 		case model.Settings:
 			for _, def := range m.Topology.QueuesOf(d.Name) {
-				if def.Transient && !sealed { // only in the logs of earlier releases, or if the queue was declared just now
+				if def.Transient && !sealed { // only in old logs, or if the queue was declared just now
 					return engine.Invalid("DeleteOnly", "is set, but queue %q is transient", def.Name)
 				}
 				if err := m.queueRemovable(only, &def); err != nil {

@@ -176,7 +176,7 @@ func (q *Queue) endHoldBack(n *flowgraph.Event, out []Effect) []Effect {
 }
 
 // parksOrphan reports whether a forward effect is for a step that its flow has not admitted. A consumer's reject counts a failure, so the
-// two cannot be confused. A DeathReason of its own would get into the outcomes of a queue, which earlier releases could then not read.
+// two cannot be confused.
 func (e *Effect) parksOrphan() bool {
 	return e.Reason == model.DeadRejected && e.Failures == 0 && e.Note == noteOrphan
 }

@@ -384,7 +384,7 @@ func (m *Machine) hasCheckedFlows() bool {
 	return q != nil && q.graph().Checked()
 }
 
-// The flows of a queue are in one of two sections, since earlier releases must refuse the extended format.
+// The flows of a queue are in one of two sections: the plain one, or that of the extended format.
 
 func (q *Queue) hasFlows() bool { return q.flows != nil && !q.flows.Extended() }
 

@@ -24,7 +24,7 @@ type archive struct {
 	finished history.List
 	results  resultStore
 	saved    status.Records // of the jobs that flows keep for a retry
-	// sawAttempts says that a message has brought attempts along, which an earlier release cannot decode. An empty queue clears it.
+	// sawAttempts says that a message has brought attempts along, which the snapshot records. An empty queue clears it.
 	sawAttempts bool
 }
 
@@ -52,8 +52,7 @@ func attemptOf(dv *ledger.Delivery, now model.Instant, ran time.Duration) lastAt
 	return a
 }
 
-// noteInterruption records the attempt that the release c is about to end. Earlier releases apply c without that, so the replicas of a
-// cluster must wait for RulesOutages. A single process need not, since no earlier release has written such a command.
+// noteInterruption records the attempt that the release c is about to end. Old logs replay without that, see Rules.recordsInterruptions.
 func (m *Machine) noteInterruption(q *Queue, c *model.Settle) {
 	s := q.ledger.Find(c.Consumer, c.Tag, c.Slot)
 	if s == model.NoSlot || !m.rules.recordsInterruptions(m.Shared) {

@@ -34,7 +34,7 @@ type Draft struct {
 func (d *Draft) removes() bool { return model.CommandKind(d.cmd[0]) == model.CmdRemove }
 
 // NewDraft decodes a command for a machine with that role, and keeps cmd. It panics as Apply does. It returns nil for a removal with
-// settings that do not decode, which earlier releases could write because they did not reduce declarations to their names.
+// settings that do not decode, which old logs may have, since their removals hold whole declarations.
 func NewDraft(role Role, cmd []byte) *Draft {
 	d, err := decodeDraft(role, cmd, func() {})
 	mustDecode(model.CommandKind(cmd[0]), err)
@@ -138,8 +138,7 @@ func (d *Draft) makeFrom(base *topology.Topology, rules Rules, each func()) {
 }
 
 // DraftEvent announces a long command to the replicas of the metadata group, so that they can prepare a Draft of it. In the
-// log it is a message to no queue, which every machine ignores, so replicas of earlier releases are not disturbed. The header is followed
-// by
+// log it is a message to no queue, which every machine ignores. The header is followed by
 //
 //	0 queues | flags, 0 | priority, 0 | verb | id, 8 | chunk, the rest
 type DraftEvent struct {

@@ -241,7 +241,7 @@ func (q *Queue) earliestDueFrom(first *Entry) model.Instant {
 // redeliveries counts the deliveries of messages that have been delivered before. No command depends on it.
 //
 // Under RulesOutages it is part of the state, so all nodes of a cluster report the same number. Under earlier rules it is in no snapshot,
-// which releases without RulesOutages must be able to read, and it starts at 0 with the process.
+// and it starts at 0 with the process.
 type redeliveries uint64
 
 const redeliveriesSection = 19

@@ -14,8 +14,8 @@ import (
 // know the kind, so it wakes the resting jobs.
 //
 // Who has refused a job is not part of the state, so the queue only asks for a rest or a wake, and its leader proposes the command. That a
-// job rests must outlast a restart, in a snapshot that earlier releases can read. So the low bits of its due time say so, see restMark. An
-// earlier release sees an ordinary backoff. Logs depend on restLength, restMarkBits and the spacing of a wake.
+// job rests must outlast a restart, so the low bits of its due time say so, see restMark. Logs depend on restLength, restMarkBits and the
+// spacing of a wake.
 
 const (
 	// restRound is the delivery without a failure from which a job may rest. Its backoffs have then taken about ten minutes.

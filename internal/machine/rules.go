@@ -11,8 +11,8 @@ import (
 // Rules is the version of a machine's behaviour. A log must replay exactly as it ran, and all replicas must agree. So each change of
 // behaviour gets a new version, which takes effect at a CmdRules in the log. Releases that lack the version refuse that command.
 //
-// A broker only raises the rules: a single process to RulesLatest when it opens, and a cluster as its features start. Older logs of single
-// processes also lower them, so existing state is maintained under any version.
+// A broker only raises the rules: a single process to RulesLatest when it opens, and a cluster to RulesBaseline, and further as its
+// features start. Older logs of single processes also lower them, so existing state is maintained under any version.
 //
 // A new queue setting whose zero value behaves as before needs no branch on the version, since no earlier log has that setting.
 type Rules uint8
@@ -36,7 +36,8 @@ const (
 	RulesWorkflows
 	// RulesPlacement changes no command. It says that all replicas can read Settings.Replicas and Grouping.Replicas.
 	RulesPlacement
-	// RulesAMQP changes no command. It says that all replicas know what engine.FeatureAMQP lists.
+	// RulesAMQP changes no command. It says that all replicas know the properties of messages, and the settings and commands for package
+	// amqp.
 	RulesAMQP
 	// RulesTimers lets timers that are late take effect in the order of their times (downtime.go).
 	RulesTimers
@@ -48,11 +49,11 @@ const (
 	RulesDurable
 	// RulesSessions says that all replicas know the leases of clients (clientlease.go). A message that dies with its consumer gets a note.
 	RulesSessions
-	// RulesAMQPParity says that all replicas know what engine.FeatureAMQPParity lists.
+	// RulesAMQPParity says that all replicas know the settings that complete RabbitMQ's behaviour, such as StrictLimits.
 	RulesAMQPParity
-	// RulesNamedNodes changes no command. It records that the cluster has started engine.FeatureNamedNodes.
+	// RulesNamedNodes changes no command. It records that the cluster has started the feature named_nodes.
 	RulesNamedNodes
-	// RulesTenants says that all replicas know what engine.FeatureTenants lists. A replay into its own queue keeps strict limits.
+	// RulesTenants says that all replicas know the controls of message groups. A replay into its own queue keeps strict limits.
 	RulesTenants
 	// RulesTaggedState writes snapshots with taggedLayout, says that all replicas can read tagged settings, and adds:
 	//
@@ -97,15 +98,7 @@ const (
 )
 
 // featureOfRules has the feature that all members of a cluster need for each version. A new version gets a new engine.Feature.
-var featureOfRules = [RulesLatest + 1]engine.Feature{
-	RulesFirst: engine.FeatureAnyNode, RulesJobs: engine.FeatureJobRules, RulesClients: engine.FeatureClients,
-	RulesSeals: engine.FeatureDeleteIf, RulesWorkflows: engine.FeatureWorkflows, RulesPlacement: engine.FeaturePlacement,
-	RulesAMQP: engine.FeatureAMQP, RulesTimers: engine.FeatureTimers, RulesFlowChecks: engine.FeatureFlowChecks,
-	RulesLookahead: engine.FeatureLookahead, RulesDurable: engine.FeatureDurable, RulesSessions: engine.FeatureSessions,
-	RulesAMQPParity: engine.FeatureAMQPParity, RulesNamedNodes: engine.FeatureNamedNodes, RulesTenants: engine.FeatureTenants,
-	RulesTaggedState: engine.FeatureTaggedState, RulesOutages: engine.FeatureOutages, RulesResilience: engine.FeatureResilience,
-	RulesSafeDefaults: engine.FeatureSafeDefaults,
-}
+var featureOfRules = engine.Features()
 
 // RulesOf returns the highest version that needs no other features than these.
 func RulesOf(features []engine.Feature) (r Rules) {
@@ -281,7 +274,7 @@ func (r Rules) leavesValuesInLog() bool { return r >= RulesTaggedState }
 // allowsLargeJournals reports whether journals have model.LargeJournalLimits.
 func (r Rules) allowsLargeJournals() bool { return r >= RulesTaggedState }
 
-// marksExtendedJournals reports whether a queue records that it has had a journal which earlier releases cannot read.
+// marksExtendedJournals reports whether a queue records that it has had a journal that is model.Journal.Extended.
 func (r Rules) marksExtendedJournals() bool { return r >= RulesTaggedState }
 
 // writesTaggedLayout reports whether every snapshot has taggedLayout.

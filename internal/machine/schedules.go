@@ -265,8 +265,7 @@ func (m *Machine) noteRun(a *model.ScheduleState, c *model.ScheduleRun) {
 	}
 }
 
-// dropMissedRuns is called when the rules are lowered. A failed deploy is a likely cause of a missed run, so its report must not be the
-// only thing that keeps the earlier release from opening the directory.
+// dropMissedRuns is called when the rules are lowered, which only old logs do.
 func (m *Machine) dropMissedRuns() {
 	if !m.schedules.hasControls() || m.Topology.NeedsTaggedState() {
 		return

@@ -9,9 +9,8 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// amqpFlag records that a machine has had a message with Properties or MoreKeys. Its snapshots then have amqpLayout, so that an earlier
-// release refuses them and does not mistake the messages for corrupt ones. The flag stays set, because a machine cannot tell when the last
-// such message has left.
+// amqpFlag records that a machine has had a message with Properties or MoreKeys. Its snapshots then have amqpLayout. The flag stays set,
+// because a machine cannot tell when the last such message has left.
 type amqpFlag bool
 
 func (c *amqpFlag) note(a *model.Attributes) {
@@ -125,16 +124,14 @@ func (m *Machine) clustered() bool {
 	return m.members.confirm || m.Topology.HasGroups() || !m.receipts.isEmpty()
 }
 
-// timed reports whether the snapshot must hold the Clock, and mark the messages that wait for a time of day. If not, older releases can
-// read the snapshot.
+// timed reports whether the snapshot must hold the Clock, and mark the messages that wait for a time of day.
 func (m *Machine) timed() bool {
 	return m.Shared || m.Clock != Clock{} ||
 		slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.timed > 0 }) ||
 		slices.ContainsFunc(m.schedules.all, func(a *model.ScheduleState) bool { return a.Back })
 }
 
-// extended reports whether a queue has, or was declared with, settings that older releases cannot read. The version of the snapshot must
-// say so, or those releases would mistake it for a corrupt one.
+// extended reports whether a queue has, or was declared with, settings that the first layouts cannot hold.
 func (m *Machine) extended() bool {
 	for def := range m.Topology.Queues {
 		if declared := m.Topology.Declared(def); def.Extended() || declared.Extended() {

@@ -8,8 +8,8 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file has the layouts before taggedLayout. They are frozen: a machine writes them until it follows RulesTaggedState, and earlier
-// releases must read that. Each release refuses a snapshot whose layout is not the lowest that holds its state.
+// This file has the layouts before taggedLayout. They are frozen: a machine writes them only while it replays a log from before
+// RulesTaggedState. Decoding refuses a snapshot whose layout is not the lowest that holds its state.
 
 const (
 	plainLayout     layout = 0 // no layout is written, and none of the parts that came with RulesJobs
@@ -53,18 +53,17 @@ func (m *Machine) hasSectionFrom(tag byte) bool {
 	return slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.hasSectionFrom(tag) })
 }
 
-// hasJobState reports whether m has state or declarations for single jobs that need RulesWorkflows. Earlier releases must refuse such a
-// snapshot for its layout, and not mistake it for a corrupt one.
+// hasJobState reports whether m has state or declarations for single jobs that need RulesWorkflows.
 func (m *Machine) hasJobState() bool {
 	for def := range m.Topology.Queues {
-		if declared := m.Topology.Declared(def); def.WorkflowField() != "" || declared.WorkflowField() != "" {
+		if declared := m.Topology.Declared(def); def.NeedsWorkflows() || declared.NeedsWorkflows() {
 			return true
 		}
 	}
 	return slices.ContainsFunc(m.schedules.all, func(s *model.ScheduleState) bool { return s.Message.OwnRetries() }) ||
 		slices.ContainsFunc(m.Order, func(q *Queue) bool {
-			return btree.Len(q.extras) > 0 || q.status.HasListed() || q.Def.WorkflowField() != "" ||
-				q.dedup().WorkflowField() != ""
+			return btree.Len(q.extras) > 0 || q.status.HasListed() || q.Def.NeedsWorkflows() ||
+				q.dedup().NeedsWorkflows()
 		})
 }
 

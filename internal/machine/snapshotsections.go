@@ -12,7 +12,7 @@ import (
 )
 
 // section is an optional part of a queue in a snapshot. If any queue has one, the snapshot has sectionsLayout, and each queue ends with
-// its sections by ascending tag (the tag, then the content) and a 0. Otherwise earlier releases can read the snapshot.
+// its sections by ascending tag (the tag, then the content) and a 0.
 type section struct {
 	tag    byte // part of the format; never 0
 	has    func(*Queue) bool

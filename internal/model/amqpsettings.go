@@ -6,7 +6,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file has the validation and encoding of the queue settings that came with engine.FeatureAMQP.
+// This file has the validation and encoding of the queue settings that came with machine.RulesAMQP.
 
 // HasAMQP reports whether the encoding of d has the part that appendAMQP writes.
 func (d *Settings) HasAMQP() bool {

@@ -34,8 +34,7 @@ const (
 )
 
 // WorkerStopped is the Failure of the release with which a Work gives up a job whose handler it has interrupted. Such an attempt is stored
-// as AttemptCancelled with this Failure, because earlier releases refuse a snapshot with a new AttemptEnd. It is short enough to be stored
-// inline.
+// as AttemptCancelled with this Failure. It is short enough to be stored inline.
 const WorkerStopped = "worker stopped"
 
 // Attempt is one delivery of a job. Nodes and clients exchange it, so the names of its fields must not change.

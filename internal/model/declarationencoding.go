@@ -183,7 +183,8 @@ func (d *Settings) optionalFields() byte {
 		withAMQP*byte(bit(d.HasAMQP())) | withExtension*byte(bit(d.extensionBits() != 0))
 }
 
-// Extended reports whether d has fields that older releases cannot read. A snapshot with such a queue says so in its version.
+// Extended reports whether d has fields that the first layouts of a snapshot cannot hold. A snapshot with such a queue says so in its
+// version.
 func (d *Settings) Extended() bool { return d.optionalFields() > withAtomicSet }
 
 // DecodeSettings reads what Settings.AppendTo wrote. It does not validate the values.

@@ -15,7 +15,7 @@ const (
 	ChangeReplayed                         // remove it, because a command in another log has replayed it
 	ChangeEdit                             // replace it with the message that follows
 	ChangeReplay                           // remove it, and add the message that follows to the targets that follow
-	ChangeReschedule                       // give it another due time; needs engine.FeatureTaggedState
+	ChangeReschedule                       // give it another due time
 )
 
 // Change is the command that changes one message. The machine looks for the message at Position first.
@@ -50,8 +50,8 @@ func (c Change) AppendTo(dst []byte, at Instant) []byte {
 	dst = append(dst, byte(c.Position.State), c.Position.Level)
 	dst = wire.AppendVarint(dst, int64(c.Position.At))
 	dst = wire.AppendUvarint(dst, uint64(uint32(c.Position.Slot)))
-	dst = append(dst, c.Priority|byte(bit(c.Abort)))                         // releases that do not know Abort reach the same state
-	return wire.AppendUvarint(dst, uint64(c.Ref)|uint64(c.To)|uint64(c.Due)) // releases that do not know To ignore it
+	dst = append(dst, c.Priority|byte(bit(c.Abort)))
+	return wire.AppendUvarint(dst, uint64(c.Ref)|uint64(c.To)|uint64(c.Due))
 }
 
 // DecodeChange reads what Change.AppendTo wrote. r is behind the header.

@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Fingerprint identifies a step with its message. It is never 0, which stands for a step that an earlier release has stored.
+// Fingerprint identifies a step with its message. It is never 0, which stands for a step from before machine.RulesFlowChecks.
 //
 // Fingerprints are stored, so neither the formula nor the list of trace headers may change. They leave out what differs between two
 // attempts to submit the same step: trace headers, points in time, and computed durations.

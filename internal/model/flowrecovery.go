@@ -22,7 +22,7 @@ const (
 	RecoveryOpSeal
 	RecoveryOpUnseal
 	RecoveryOpKeepQueue
-	RecoveryOpSkipRetrying // needs engine.FeatureTaggedState
+	RecoveryOpSkipRetrying
 )
 
 // QueuedJob is the message of a step that has failed in its queue, and is being retried. Only that queue knows it.
@@ -94,7 +94,7 @@ const (
 	CauseCancelled
 	CauseTimeout
 	CauseAbandoned
-	CauseUnknown // the flow was started by an earlier release, and has failed
+	CauseUnknown // the flow was started before machine.RulesDurable, and has failed
 )
 
 // FlowReason is a FlowCause with its details.

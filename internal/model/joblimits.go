@@ -20,24 +20,11 @@ func (d *Settings) validateJobLimits() *engine.InvalidError {
 	return err
 }
 
-// WorkflowField returns the name of a setting that needs RulesWorkflows, or "" if d has none.
-func (d *Settings) WorkflowField() string {
-	if d.hasJobLimits() { // A snapshot asks for every queue, so most must not need the table.
-		return d.fieldNeeding(engine.FeatureWorkflows)
-	}
-	return d.Dedup.WorkflowField()
-}
+// NeedsWorkflows reports whether d has a setting that came with machine.RulesWorkflows.
+func (d *Settings) NeedsWorkflows() bool { return d.hasJobLimits() || d.Dedup.NeedsWorkflows() }
 
-// WorkflowField is Settings.WorkflowField for the fields of d.
-func (d *Dedup) WorkflowField() string {
-	switch {
-	case d.UntilStarted:
-		return "Queue.Dedup.UntilStarted"
-	case d.OnDuplicate == DebounceWaiting:
-		return "Queue.Dedup.OnDuplicate"
-	}
-	return ""
-}
+// NeedsWorkflows is Settings.NeedsWorkflows for the fields of d.
+func (d *Dedup) NeedsWorkflows() bool { return d.UntilStarted || d.OnDuplicate == DebounceWaiting }
 
 func (d *Settings) hasJobLimits() bool {
 	return d.Concurrency != 0 || d.GroupRate != Rate{} || d.BackoffFreesGroup || d.Status.List

@@ -20,7 +20,7 @@ const (
 	EntryTimedOut                      // that wait has ended without the signal
 	EntrySignal                        // a signal that no wait has taken yet
 
-	// The following kinds need engine.FeatureTaggedState.
+	// The following kinds need machine.RulesTaggedState.
 
 	EntryAwaitingAny // like EntryAwaiting, for the signals that the value lists, see JoinNames
 	EntryReceivedAny // that wait has ended; the value is the name of the signal, as from JoinNames, and then its value
@@ -43,7 +43,7 @@ func (k EntryKind) Awaits() bool { return k == EntryAwaiting || k == EntryAwaiti
 // EndsDelivery reports whether a delivery has ended if its JournalWrite is answered with such an entry.
 func (k EntryKind) EndsDelivery() bool { return k.Pending() || k == EntryContinued }
 
-// Extended reports whether the kind needs engine.FeatureTaggedState.
+// Extended reports whether the kind needs machine.RulesTaggedState.
 func (k EntryKind) Extended() bool { return k > EntrySignal }
 
 // IsCall reports whether such an entry is a step, a sleep or a wait. These share their names, and the other kinds each have their own.
@@ -172,7 +172,7 @@ func (j Journal) Has(kind EntryKind) bool {
 	return ok
 }
 
-// Extended reports whether j has an entry or a size that needs engine.FeatureTaggedState.
+// Extended reports whether j has an entry or a size that needs machine.RulesTaggedState.
 func (j Journal) Extended() bool {
 	var used [entryClasses]journalUsage
 	for e := range j.All {

@@ -76,7 +76,7 @@ func (j Journal) Equal(other Journal) bool {
 	return j == other || j.ChangeValues(asHandle) == other.ChangeValues(asHandle)
 }
 
-// HasLargeValue reports whether a value of j is longer than earlier releases allow.
+// HasLargeValue reports whether a value of j is longer than MaxValueBytes.
 func (j Journal) HasLargeValue() bool {
 	_, found := j.first(func(e JournalEntry) bool { return ValueBytes(e.Payload()) > MaxValueBytes })
 	return found

@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file has Message.Properties and Message.MoreKeys, which came with engine.FeatureAMQP.
+// This file has Message.Properties and Message.MoreKeys.
 
 // The limits of Message.Properties and Message.MoreKeys.
 const (
@@ -16,7 +16,7 @@ const (
 	MaxMoreKeys      = 256
 )
 
-// AMQPField returns the name of a field of m that needs engine.FeatureAMQP, or "" if none is set.
+// AMQPField returns the name of a field of m that came with machine.RulesAMQP, or "" if none is set.
 func (m *Message) AMQPField() string {
 	switch {
 	case len(m.Properties) > 0:

@@ -8,8 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// TimeoutHeader is the header in which Message.Timeout is stored, in nanoseconds. No queue acts on it, so it needs no flag: a release that
-// does not know it still reads the message, and passes the header on.
+// TimeoutHeader is the header in which Message.Timeout is stored, in nanoseconds. No queue acts on it, so it needs no flag.
 const TimeoutHeader = "bourse.timeout"
 
 // storedHeaders returns the headers of m as they are encoded.

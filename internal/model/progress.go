@@ -31,7 +31,7 @@ func (p Progress) Validate() *engine.InvalidError {
 }
 
 // Encode returns Done, Total and the checkpoint as a string. The result is never empty, so the machine keeps an extra for every message
-// that has had progress. A snapshot without extras therefore has no message that an earlier release cannot read.
+// that has had progress.
 func (p Progress) Encode() string {
 	return string(append(wire.AppendUvarint(wire.AppendUvarint(nil, uint64(p.Done)), uint64(p.Total)), p.Checkpoint...))
 }

@@ -33,7 +33,7 @@ func (d *Settings) validateRabbitMQLimits() *engine.InvalidError {
 	return nil
 }
 
-// HasRabbitMQFlags reports whether d has a field that needs engine.FeatureAMQPParity.
+// HasRabbitMQFlags reports whether d has a field that came with machine.RulesAMQPParity.
 func (d *Settings) HasRabbitMQFlags() bool { return d.flagBits() != 0 }
 
 // The marks by which the Note of a queue says that it was declared or imported for AMQP clients. Package amqpnote writes them, and a

@@ -24,7 +24,7 @@ func (d Settings) Compare(have Settings) error {
 }
 
 // WithImplied returns d with the settings that the AMQP listener has added by itself to the queue have, which then has a Note. Programs
-// declare such queues as earlier releases created them. The result may be invalid.
+// declare such queues without those settings. The result may be invalid.
 func (d Settings) WithImplied(have Settings) Settings {
 	if have.Note == "" || d.HasRabbitMQFlags() {
 		return d

@@ -19,7 +19,7 @@ const (
 	maxConfirmedJobs = 32
 )
 
-// ScheduleControl is the part of a ScheduleState that needs engine.FeatureTaggedState. It is zero for most schedules.
+// ScheduleControl is the part of a ScheduleState that came with machine.RulesTaggedState. It is zero for most schedules.
 type ScheduleControl struct {
 	Paused  bool
 	Resumed Instant // the end of a pause whose runs have yet to be left out; else 0

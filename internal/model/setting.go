@@ -18,12 +18,12 @@ type Setting struct {
 	Default     any    // replaces the zero value
 	DefaultRule string // describes a default that depends on other fields, see Settings.WithDefaults
 	Fixed       bool   // Update and Reconcile cannot change it
-	// Since identifies the first release that has the setting, by the feature that a cluster needs for it. It is empty if all have it.
+	// Since is the feature that a cluster needs for the setting. It is empty if every cluster has the setting.
 	Since  engine.Feature
 	AMQP   string // the argument with which an AMQP client sets it, if any
 	NoAMQP string // why an export to RabbitMQ leaves it out, if it does
 
-	// Tag identifies a setting from engine.FeatureTaggedState on, in logs, snapshots and handshakes. Such a setting has no Default: zero
+	// Tag identifies a setting from machine.RulesTaggedState on, in logs, snapshots and handshakes. Such a setting has no Default: zero
 	// means that the queue behaves as it did without the setting. Only rows with a Tag have the two columns below.
 	Tag      uint64
 	JobQueue any // its value in bourse.JobQueue, which must be valid whatever the other settings are

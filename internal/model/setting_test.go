@@ -82,7 +82,6 @@ func TestEveryFieldIsClassified(t *testing.T) {
 			continue
 		}
 		require.EqualValues(t, i-untagged+1, s.Tag, "%s needs the next Tag", s.Name)
-		require.NotEmpty(t, s.Since, "%s needs Since", s.Name)
 		require.NotEmpty(t, s.AMQP+s.NoAMQP, "%s needs AMQP or NoAMQP", s.Name)
 		require.True(t, fieldOf(new(model.Settings{}.WithDefaults()), s.Name).IsZero(), "a default of %s would change old queues", s.Name)
 		hasOff := slices.ContainsFunc(model.QueueSettings, func(o model.Setting) bool { return o.Outer() == s.Outer() && o.Off != nil })
@@ -108,42 +107,14 @@ func TestEveryRowWorksOnItsField(t *testing.T) {
 		} else {
 			require.Equal(t, []string{s.Name}, differing(d, model.Settings{}))
 		}
-		for _, f := range engine.Features() {
-			require.Equal(t, f == s.Since, model.FieldNeeding(d, f) != "", "%s and %s", s.Name, f)
-		}
-		require.Equal(t, s.Since == engine.FeatureWorkflows, d.WorkflowField() != "", s.Name)
-		require.Equal(t, s.Since == engine.FeatureAMQP, d.HasAMQP(), s.Name)
-		require.Equal(t, s.Since == engine.FeatureAMQPParity, d.HasRabbitMQFlags(), s.Name)
+		among := func(names string) bool { return slices.Contains(strings.Fields(names), s.Name) }
+		require.Equal(t, among("Concurrency GroupRate.Deliveries GroupRate.Per GroupRate.Burst BackoffFreesGroup Dedup.UntilStarted "+
+			"Status.List"), d.NeedsWorkflows(), s.Name)
+		require.Equal(t, among("DeleteOnCancel AllowGet DeadLetter.RoutingKey DeadLetter.DefaultExchange Note"), d.HasAMQP(), s.Name)
+		require.Equal(t, among("StrictLimits ZeroMessages ZeroBytes DeadLetterRefused QuorumPriorities"), d.HasRabbitMQFlags(), s.Name)
 	}
 	require.ElementsMatch(t, strings.Fields("Transient AutoDelete Exclusive AtomicSet Shards SingleActiveConsumer DeleteOnCancel "+
 		"AllowGet Note"), fixed, "old logs must replay as they did")
-}
-
-func TestFieldNeeding(t *testing.T) {
-	for feature, fields := range map[engine.Feature]map[string]model.Declaration{
-		engine.FeatureAnyNode: {"Queue.Status": only("Status.Window")},
-		engine.FeatureWorkflows: {
-			"Queue.Status.List":           only("Status.List"),
-			"Queue.Dedup.OnDuplicate":     model.Settings{Dedup: model.Dedup{OnDuplicate: model.DebounceWaiting}},
-			"Schedule.Message.MaxRetries": model.Schedule{Message: model.Message{MaxRetries: 1}},
-			"Schedule.Message.Retry":      model.Schedule{Message: model.Message{Retry: &model.Backoff{}}},
-		},
-		engine.FeatureAMQP: {
-			"Exchange.Internal":           route.Exchange{Internal: true},
-			"Binding.Note":                route.Binding{Note: "n"},
-			"Schedule.Message.Properties": model.Schedule{Message: model.Message{Properties: []byte("p")}},
-		},
-		engine.FeatureAMQPParity: {
-			"Exchange.Delayed":     route.Exchange{Delayed: true},
-			"Binding.WeightFactor": route.Binding{WeightFactor: 2},
-			"Binding.Headers":      route.Binding{Headers: route.Variant(map[string]any{"a": "b"})},
-		},
-	} {
-		for name, d := range fields {
-			require.Equal(t, name, model.FieldNeeding(d, feature))
-			require.Empty(t, model.FieldNeeding(d, engine.FeatureTenants))
-		}
-	}
 }
 
 func TestTaggedEncoding(t *testing.T) {

@@ -23,8 +23,7 @@ const (
 const NotStarted time.Duration = -1
 
 // Unsent is the Note of a SettleRelease with the Pause NotStarted, for a delivery that a server has not passed on to its client. From
-// machine.RulesAMQPParity on, it does not count among the deliveries of its message. It is a note and not another pause, because servers of
-// earlier releases refuse an unknown pause, and ignore the note of a release. With any other Pause it only says that no handler has
+// machine.RulesAMQPParity on, it does not count among the deliveries of its message. With any other Pause it only says that no handler has
 // seen the message, which therefore keeps its count of crashes. So a Work also sends it for a handler that it has given up on.
 const Unsent = "unsent"
 

@@ -89,6 +89,16 @@ func OmitOptional(ds []Declaration, lacks func(*Setting) bool) (omitted []string
 	return omitted
 }
 
+// Gated returns the settings of d that are set, and that a cluster may lack.
+func (d Settings) Gated() (gated []*Setting) {
+	for s := range taggedSettings {
+		if s.Since != "" && s.isSet(&d) {
+			gated = append(gated, s)
+		}
+	}
+	return gated
+}
+
 // HasTagged reports whether a tagged setting is set.
 func (d *Settings) HasTagged() bool {
 	copied := *d // The copy lets callers keep d on their stack.

@@ -151,7 +151,7 @@ func (d Exchange) Compare(have Exchange) error {
 	return f.Precondition(d.Title())
 }
 
-// AMQPField returns the name of a field of d that needs engine.FeatureAMQP, or "" if none is set.
+// AMQPField returns the name of a field of d that needs machine.RulesAMQP, or "" if none is set.
 func (d Exchange) AMQPField() string {
 	switch {
 	case d.AutoDelete:

@@ -9,7 +9,7 @@ import (
 
 // Extended routing is hashing a header or a property, delayed exchanges, weight factors, and variants of bindings.
 
-// HashOrDelayField returns the name of a field of d that needs engine.FeatureAMQPParity, or "" if none is set.
+// HashOrDelayField returns the name of a field of d that needs machine.RulesAMQPParity, or "" if none is set.
 func (d Exchange) HashOrDelayField() string {
 	switch {
 	case d.HashHeader != "":
@@ -48,7 +48,7 @@ func (d Exchange) delayedOver(have Exchange) bool {
 	return d.Delayed || have.Delayed && have.Note != ""
 }
 
-// HasExtendedRouting reports whether an exchange or a binding has a field that came with engine.FeatureAMQPParity.
+// HasExtendedRouting reports whether an exchange or a binding has a field that came with machine.RulesAMQPParity.
 func (t *Table) HasExtendedRouting() bool {
 	for d := range t.Exchanges {
 		if d.HashOrDelayField() != "" {

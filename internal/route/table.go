@@ -125,7 +125,7 @@ func (t *Table) Exchange(name string) (Exchange, bool) {
 	return ex.Exchange, true
 }
 
-// NeedsAMQP reports whether an exchange or a binding has a field that came with engine.FeatureAMQP.
+// NeedsAMQP reports whether an exchange or a binding has a field that came with machine.RulesAMQP.
 func (t *Table) NeedsAMQP() bool {
 	for d := range t.Exchanges {
 		if d.AMQPField() != "" {

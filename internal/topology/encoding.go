@@ -21,8 +21,8 @@ import (
 // with the fields as package model encodes them. Everything is in the one order it can have,
 // so equal topologies have equal encodings, whatever their history.
 //
-// The version is the lowest that can hold the topology. It is 2 if a field that came with engine.FeatureAMQP is set.
-// It is 3 with a field of engine.FeatureAMQPParity, or a delay queue, and 4 with a field of engine.FeatureTenants. It is 5 with
+// The version is the lowest that can hold the topology. It is 2 if a field that came with machine.RulesAMQP is set.
+// It is 3 with a field of machine.RulesAMQPParity, or a delay queue, and 4 with a field of machine.RulesTenants. It is 5 with
 // any tagged setting, so a new one needs no new version, with Schedule.SkipIfUnfinished, and after an update of ParkingQueue.
 const (
 	topologyVersion         = 1

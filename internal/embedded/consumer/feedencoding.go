@@ -8,8 +8,7 @@ import (
 )
 
 // feedBatch is what a host sends to a proxy about that node's consumers. There is one for each batch of deliveries, so it has a compact
-// fixed layout and not the named fields of package codec. A later release may append to it, behind all times of
-// appendStaleTimes.
+// fixed layout and not the named fields of package codec. New fields go behind all times of appendStaleTimes.
 type feedBatch struct {
 	clock    machine.Clock
 	now      model.Instant

@@ -113,7 +113,7 @@ func (lc *LongCommands) prepare(ctx context.Context, all ...preparation) (end fu
 			})
 		}
 		end = func() { lc.unprepare(all, ctx.Err() != nil) }
-	case lc.env.Mode.AnyNode(): // otherwise the cluster may have nodes of earlier releases, which do not know the commands
+	case lc.env.Mode.AnyNode():
 		for _, p := range all {
 			err = lc.prepareEverywhere(ctx, p)
 		}
@@ -225,7 +225,7 @@ func (lc *LongCommands) Purge(ctx context.Context, id model.QueueID) (_ logapi.A
 	return lc.log.Call(ctx, commandlog.DurablyEvenIfFull, purge)
 }
 
-// allKnowStepsLocked reports whether all replicas know the commands that work in steps. Nodes of earlier releases do not.
+// allKnowStepsLocked reports whether all replicas know the commands that work in steps.
 func (c *core) allKnowStepsLocked() bool { return c.alone() || c.state.MachineLocked().Shared }
 
 // pace tells the machine to leave the rest of long commands to ticks, if a command at the instant at may be long. remotePrefetch is the

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/replicastate"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
@@ -55,7 +54,11 @@ func OverlaySettings(d model.QueueDef) model.QueueDef {
 	d.MaxBytes = 0
 	d.Overflow = 0
 	d.GroupMaxMessages = 0
-	d.Settings = d.Without(func(s *model.Setting) bool { return s.Since == engine.FeatureAMQPParity })
+	d.StrictLimits = false
+	d.ZeroMessages = false
+	d.ZeroBytes = false
+	d.DeadLetterRefused = false
+	d.QuorumPriorities = false
 	d.Expires = 0
 	d.Dedup = model.Dedup{}
 	d.Inbox = model.InboxMemory{}

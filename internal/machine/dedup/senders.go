@@ -21,7 +21,7 @@ const (
 
 // Senders holds the stamps that the queues of a machine have stored.
 type Senders struct {
-	// used stays set once a message had a stamp. An earlier release cannot read that message, so it must refuse the snapshot.
+	// used stays set once a message had a stamp. The layout of the snapshot depends on it.
 	used   bool
 	byKey  map[windowKey]*window // for lookup only
 	byUse  list.List             // of *window, least recently used first

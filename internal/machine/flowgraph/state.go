@@ -10,8 +10,7 @@ import (
 // State is what one queue has to do with flows. ParkingQueue has the Graph, and every other queue has links to its steps. Both have
 // outboxes.
 //
-// A queue never drops its State, because the numbers of its batches must not repeat, and because earlier releases cannot read the records
-// of steps.
+// A queue never drops its State, because the numbers of its batches must not repeat.
 type State struct {
 	Results Results // set by its queue
 	Rules   Rules   // likewise
@@ -34,7 +33,7 @@ func (s *State) Extended() bool { return s != nil && s.extended }
 // Tidy ends a command that has changed s. It removes the outboxes that hold no event and that nothing needs.
 func (s *State) Tidy() {
 	s.outboxes = slices.DeleteFunc(s.outboxes, (*Outbox).unused)
-	if s.extended && s.isEmpty() { // so that earlier releases can read the snapshot again
+	if s.extended && s.isEmpty() { // snapshots return to the plain section
 		s.extended = false
 	}
 }

@@ -212,7 +212,7 @@ func (g *Graph) forgetNext(at stepID) bool {
 		g.dropText(s.stepID)
 	}
 	if btree.Len(g.flows)+btree.Len(g.steps) == 0 {
-		g.broker = model.FlowBroker{} // so that earlier releases can read the snapshot again
+		g.broker = model.FlowBroker{} // snapshots return to the plain section
 	}
 	return ok
 }

@@ -19,8 +19,8 @@ type Table struct {
 	// durable says that a durable handler has run in this queue. It is set before the first step runs, and is never cleared. From then on
 	// each dead letter gets a journal, which preserves the origin of a job that has died before its first commit.
 	durable bool
-	// extended says that the queue has had a journal which earlier releases cannot read. It is never cleared, since the record of a message
-	// in the log may hold such a journal for longer than the queue does.
+	// extended says that the queue has had a journal that is model.Journal.Extended. It is never cleared, since the record of a message in
+	// the log may hold such a journal for longer than the queue does.
 	extended bool
 
 	suspended      int
@@ -68,7 +68,7 @@ func (s *Table) Of(number uint64) Job {
 	return j
 }
 
-// Set stores j. markExtended says that the table must remember a journal which earlier releases cannot read.
+// Set stores j. markExtended says that the table must remember a journal that is model.Journal.Extended.
 func (s *Table) Set(j Job, markExtended bool) {
 	btree.ReplaceOrInsert(s.all, j)
 	if !s.extended && markExtended {
@@ -118,7 +118,7 @@ func (s *Table) SuspendedBytes() int64 { return s.suspendedBytes }
 // IsDurable reports whether a durable handler has run in the queue.
 func (s *Table) IsDurable() bool { return s.durable }
 
-// IsExtended reports whether the queue has had a journal which earlier releases cannot read.
+// IsExtended reports whether the queue has had a journal that is model.Journal.Extended.
 func (s *Table) IsExtended() bool { return s.extended }
 
 // Latest returns the latest changes.

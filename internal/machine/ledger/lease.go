@@ -109,7 +109,7 @@ func (r *ConsumerSet) AwaitClaim(c *Consumer, lost bool, now model.Instant) {
 	l.until = now + model.Instant(l.Length)
 	l.keptTag = c.lastTag
 	c.setPrefetch(0)
-	r.forgetFailures(c) // or they would keep an earlier release from opening the directory
+	r.forgetFailures(c)
 	r.Fix(c)
 	r.firstExpiry = earlier(r.firstExpiry, l.until)
 }

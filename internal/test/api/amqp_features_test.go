@@ -1,6 +1,6 @@
 package api_test
 
-// Goal: TryPublish never waits for a consumer, AwaitRoom does, and the settings of engine.FeatureAMQP are validated. Method: synctest
+// Goal: TryPublish never waits for a consumer, AwaitRoom does, and the settings of machine.RulesAMQP are validated. Method: synctest
 // bubbles, in which a call that blocks is a deadlock. The rest of the feature is in internal/test/jobtest and golden_amqp_test.go.
 
 import (

@@ -10,7 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
-// Goal: the same as in golden_test.go, for what came with engine.FeatureAMQP. Method: testdata/goldenamqp is what a killed process left,
+// Goal: the same as in golden_test.go, for what came with machine.RulesAMQP. Method: testdata/goldenamqp is what a killed process left,
 // with each addition both in its checkpoint and in the log behind that. It was made by
 //
 //	go test -run TestGoldenAMQP ./internal/test/api -rewrite

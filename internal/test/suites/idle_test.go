@@ -266,7 +266,7 @@ func TestIdleCommands(t *testing.T) {
 			model.CmdFlowAdd, model.CmdFlow, model.CmdEventBatch, model.CmdProgress,
 			model.CmdRecord, model.CmdContinue, model.CmdSignal, model.CmdDurableQueue, model.CmdFlowRecovery, model.CmdLocalEvents,
 			model.CmdAttachLeased, model.CmdClaim, model.CmdLeave, model.CmdRevive, model.CmdControlGroup, model.CmdSuspect,
-			model.CmdCancel, model.CmdLookahead, model.CmdControlSchedule, model.CmdHistory: // this engine cannot start their feature
+			model.CmdCancel, model.CmdLookahead, model.CmdControlSchedule, model.CmdHistory:
 			continue
 		}
 		if all.n[kind] == 0 {

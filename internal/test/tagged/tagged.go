@@ -25,7 +25,7 @@ func Setting(t testing.TB, name string, jobQueue, off any) {
 	before := model.QueueSettings
 	t.Cleanup(func() { model.QueueSettings = before })
 	row := *model.SettingNamed(name)
-	row.Since = engine.FeatureTaggedState
+	row.Since = engine.FeatureSafeDefaults
 	row.Tag = before[len(before)-1].Tag + 1
 	row.JobQueue = jobQueue
 	row.Off = off

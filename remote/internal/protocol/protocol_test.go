@@ -61,7 +61,7 @@ func TestValuesArrive(t *testing.T) {
 }
 
 func TestErrorsArrive(t *testing.T) {
-	var old error = &engine.FeatureError{Field: "Queue.Note", Feature: engine.FeatureAMQP, Members: []uint64{3}}
+	var old error = &engine.FeatureError{Field: "Queue.Note", Feature: engine.FeatureSafeDefaults, Members: []uint64{3}}
 	require.Equal(t, old, through(t, Content{Err: old}).Err)
 
 	for _, s := range codec.Sentinels {
