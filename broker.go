@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/embedded"
 	"github.com/boursemq/bourse/internal/guard"
@@ -123,9 +124,9 @@ func openBroker(ctx context.Context, opts Options) (*Broker, error) {
 		_, b.parts.NewDir = local.StartedEmpty() // It is not if it was restored from a bucket.
 	}
 	b.noBackoff = n.NoBackoffWarnings()
-	jobhealth.JoinCluster(e, b.health)
-	if member, ok := e.(logapi.Resizer); ok {
-		member.OnRemoval(b.Shutdown)
+	if node := n.Replicas.Node; node != nil {
+		direct.PartsOf(node).ShareJobProblems(b.health)
+		node.OnRemoval(b.Shutdown)
 	}
 	return b, nil
 }

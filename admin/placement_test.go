@@ -21,6 +21,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/admintest"
+	"github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/resizetest"
 	"github.com/boursemq/bourse/remote"
@@ -35,12 +36,8 @@ type placer struct {
 	groups          sync.Map // an in-memory engine for each Raft group
 }
 
-func (*placer) Placement() logapi.Placement                   { return logapi.ShardPerQueue }
-func (*placer) Agree() []engine.Feature                       { return engine.Features() }
-func (*placer) Found(context.Context)                         {}
-func (*placer) Lacking(engine.Feature) []uint64               { return nil }
-func (*placer) AwaitHosts(context.Context, uint64, int) error { return nil }
-func (p *placer) Replicas() (usual, most int)                 { return int(p.replicas.Load()), 4 }
+func (*placer) Placement() logapi.Placement   { return logapi.ShardPerQueue }
+func (p *placer) Replicas() (usual, most int) { return int(p.replicas.Load()), 4 }
 
 func (p *placer) Open(ctx context.Context, group uint64, m logapi.Machine) (logapi.Log, error) {
 	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: new(storage.MemFS), SegmentBytes: 1 << 20})
@@ -48,7 +45,7 @@ func (p *placer) Open(ctx context.Context, group uint64, m logapi.Machine) (loga
 		return nil, err
 	}
 	p.groups.Store(group, e)
-	return e.Open(ctx, 1, m)
+	return enginetest.NewMember(e).Open(ctx, 1, m)
 }
 
 func (p *placer) Close() error {

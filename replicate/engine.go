@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/placement"
 )
@@ -15,13 +16,20 @@ import (
 // Placement implements bourse.Engine.
 func (n *Node) Placement() logapi.Placement { return logapi.ShardPerQueue }
 
+// Base implements bourse.Engine.
+func (n *Node) Base() logapi.Engine { return n }
+
 // Open implements bourse.Engine. It starts this node's replica of the Raft group groupID, and returns when m is restored from the
 // newest snapshot of the node. The log after the snapshot is applied once its commit index is
 // known, which may require a quorum. Lead(true) tells m that it has caught up and that this node accepts proposals.
 //
 // While the node waits to form a cluster or to rejoin, Open returns at once, with a log that knows no leader. Its replica starts later.
 func (n *Node) Open(ctx context.Context, groupID uint64, m logapi.Machine) (logapi.Log, error) {
-	l, err := n.groups.Open(ctx, groupID, m)
+	replica := direct.ReplicaOf(m)
+	if replica == nil {
+		return nil, fmt.Errorf("replicate: open Raft group %d: %T is not the machine of a broker", groupID, m)
+	}
+	l, err := n.groups.Open(ctx, groupID, replica)
 	if err != nil {
 		return nil, fmt.Errorf("replicate: open Raft group %d: %w", groupID, err)
 	}
@@ -77,20 +85,20 @@ func (n *Node) Groups() int {
 // them.
 func (n *Node) Share() { n.groups.Share() }
 
-// Report implements logapi.Monitor. Programs use Broker.StatsContext and Broker.Health, which call it.
+// Report is for brokers. Programs use Broker.StatsContext and Broker.Health, which call it.
 func (n *Node) Report() logapi.Report { return n.guard.Report() }
 
 // Progress returns the throughput of an open group on this node, in commands per second averaged over a few seconds, and its lag: the
 // number of log entries that are stored but not yet applied.
 func (n *Node) Progress(groupID uint64) (load float64, lag uint64) { return n.groups.Progress(groupID) }
 
-// Agree implements logapi.Upgrader. Only brokers call it.
+// Agree is only for brokers.
 func (n *Node) Agree() (agreed []engine.Feature) { return n.features.Agree() }
 
-// Found implements logapi.Upgrader. Only brokers call it.
+// Found is only for brokers.
 func (n *Node) Found(ctx context.Context) { n.features.Found(ctx) }
 
-// Lacking implements logapi.Upgrader. It returns the members that block a feature, and none once all members have supported it.
+// Lacking returns the members that block a feature, and none once all members have supported it.
 func (n *Node) Lacking(feature engine.Feature) (members []uint64) { return n.features.Lacking(feature) }
 
 // Features returns the features that the cluster has started, as far as this node has applied its log. An upgrade is complete when they
@@ -100,10 +108,7 @@ func (n *Node) Features() []engine.Feature {
 	if first == nil {
 		return nil
 	}
-	if m, ok := first.Machine().(logapi.Featured); ok {
-		return m.Features()
-	}
-	return nil
+	return first.Machine().Features()
 }
 
 // Scarce reports whether publishes on this node get ErrDiskFull now.

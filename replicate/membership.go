@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/members"
 )
 
@@ -15,8 +14,6 @@ var (
 	// ErrStillMember means that LeaveOnStop has not removed the node, and that no removal is pending.
 	ErrStillMember = members.ErrStillMember
 )
-
-var _ logapi.RemovalCanceller = (*Node)(nil)
 
 // Leave removes this node from the cluster, and returns when the node is removed and closed. To restart a node, use
 // Broker.Shutdown instead.
@@ -44,7 +41,7 @@ func (n *Node) LeaveOnStop(ctx context.Context) error {
 	return n.unlessFailed(func() error { return n.departure.LeaveOnStop(ctx) })
 }
 
-// CancelRemoval implements logapi.RemovalCanceller, see bourse.Broker.CancelRemoval.
+// CancelRemoval is for brokers. Programs use bourse.Broker.CancelRemoval.
 func (n *Node) CancelRemoval(ctx context.Context, node uint64) error {
 	if n.cluster.Table() != nil && !n.cluster.NamedNodes() {
 		refusal := &engine.FeatureError{Field: "Broker.CancelRemoval", Feature: engine.FeatureNamedNodes}
@@ -81,5 +78,5 @@ func (n *Node) Removed() <-chan struct{} { return n.departure.Removed() }
 // Config.NoRejoin is set; but a program should then stay stopped, since somebody has asked for the removal.
 func (n *Node) Replaced() bool { return n.cluster.Replaced() }
 
-// OnRemoval implements logapi.Resizer. Only brokers call it.
+// OnRemoval is only for brokers.
 func (n *Node) OnRemoval(shutdown func(context.Context) error) { n.departure.OnRemoval(shutdown) }

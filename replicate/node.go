@@ -8,8 +8,8 @@ import (
 	"github.com/lni/vfs"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/diskhealth"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/replicate/internal/bootstrap"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
@@ -98,16 +98,10 @@ type Node struct {
 	closeErr  error
 }
 
-var (
-	_ bourse.Engine   = (*Node)(nil)
-	_ logapi.Limited  = (*Node)(nil)
-	_ logapi.Monitor  = (*Node)(nil)
-	_ logapi.Placer   = (*Node)(nil)
-	_ logapi.Resizer  = (*Node)(nil)
-	_ logapi.Upgrader = (*Node)(nil)
+var _ direct.ClusterNode = (*Node)(nil)
 
-	_ logapi.StopReserver = (*Node)(nil)
-)
+// directHandle gives the embedded field an unexported name.
+type directHandle = direct.Handle
 
 // Start starts or restarts this node. It waits at most one second for unresponsive members, and does not wait for a quorum.
 // If the host name in RaftAddress does not resolve to this machine yet, Start succeeds, and the node retries in the background.

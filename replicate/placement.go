@@ -2,23 +2,23 @@ package replicate
 
 import "context"
 
-// Replicas implements logapi.Placer. Only brokers call it.
+// Replicas is only for brokers.
 func (n *Node) Replicas() (usual, most int) { return n.placer.Replicas() }
 
-// Hosts implements logapi.Placer. Programs use QueueStats.Nodes.
+// Hosts is for brokers. Programs use QueueStats.Nodes.
 func (n *Node) Hosts(groupID uint64) (nodes []uint64, stalled bool) { return n.placer.Hosts(groupID) }
 
-// AwaitHosts implements logapi.Placer. Only brokers call it.
+// AwaitHosts is only for brokers.
 func (n *Node) AwaitHosts(ctx context.Context, groupID uint64, hosts int) error {
 	return n.unlessFailed(func() error { return n.placer.AwaitHosts(ctx, groupID, hosts) })
 }
 
-// Rebalance implements logapi.Placer. Programs use Broker.Rebalance, which first makes sure that all members support it.
+// Rebalance is for brokers. Programs use Broker.Rebalance, which first makes sure that all members support it.
 func (n *Node) Rebalance(ctx context.Context, replicas int) error {
 	return n.unlessFailed(func() error { return n.placer.Rebalance(ctx, replicas) })
 }
 
-// PauseMoves implements logapi.Placer. Programs use Broker.PauseMoves.
+// PauseMoves is for brokers. Programs use Broker.PauseMoves.
 func (n *Node) PauseMoves(ctx context.Context, paused bool) error {
 	return n.unlessFailed(func() error { return n.placer.PauseMoves(ctx, paused) })
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 )
 
-// ReserveStop implements logapi.StopReserver. Programs use Broker.ReserveStop.
+// ReserveStop is for brokers. Programs use Broker.ReserveStop.
 func (n *Node) ReserveStop(ctx context.Context, opts engine.StopOptions) (reservation engine.StopReservation, _ error) {
 	err := n.unlessFailed(func() (err error) {
 		reservation, err = n.guard.Reserve(ctx, opts)

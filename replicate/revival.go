@@ -4,12 +4,9 @@ import (
 	"context"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/logapi"
 )
 
-var _ logapi.Reviver = (*Node)(nil)
-
-// PlanRevival implements logapi.Reviver. Programs use Broker.PlanRevival.
+// PlanRevival is for brokers. Programs use Broker.PlanRevival.
 func (n *Node) PlanRevival(ctx context.Context, groupID uint64) (plan engine.GroupRevival, _ error) {
 	err := n.unlessFailed(func() (err error) {
 		plan, err = n.reviver.Plan(ctx, groupID)
@@ -18,7 +15,7 @@ func (n *Node) PlanRevival(ctx context.Context, groupID uint64) (plan engine.Gro
 	return plan, err
 }
 
-// Revive implements logapi.Reviver. Programs use Broker.Revive.
+// Revive is for brokers. Programs use Broker.Revive.
 func (n *Node) Revive(ctx context.Context, plans map[uint64]string) error {
 	return n.unlessFailed(func() error { return n.reviver.Revive(ctx, plans) })
 }

@@ -7,6 +7,7 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/model"
@@ -60,7 +61,13 @@ func newNode(cfg Config, at bootstrap.Location) *Node {
 	n.wirePlacement()
 	n.wireGuard()
 	n.wireStarter(at)
-	n.directHandle = direct.NewHandle(direct.Node{FastTransient: cfg.FastTransient, Link: n.proxies})
+	n.directHandle = direct.NewHandle(direct.Parts{
+		FastTransient: cfg.FastTransient, Link: n.proxies, Disk: n.disk, ShareJobProblems: n.health.ShareJobProblems,
+		ShareClocks: func(m *clock.Majority) {
+			n.clocks.Attach(m)
+			n.announce()
+		},
+	})
 	return n
 }
 

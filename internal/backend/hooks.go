@@ -10,11 +10,8 @@ package backend
 //   - A hook: a function variable that the type's package sets when it is initialized, and that passes the public type as any. It is
 //     needed to construct a public type, and for a struct that has no room for a handle or that users build themselves.
 //
-// All hooks stand here, with two exceptions, and internal/test/architecture refuses any other:
-//
-//   - Package storage lies below this package, so its hooks are in logcopy, and Attach is in diskhealth.
-//   - The released versions of replicate assign to clock.JoinCluster, jobhealth.JoinCluster and diskhealth.OfNode. They must compile with
-//     every later root module, so these variables cannot move. They also call PartsOf and diskhealth.Attach.
+// All hooks stand here, and internal/test/architecture refuses any other. Only package storage lies below this package, so its hooks are in
+// logcopy, and Attach is in diskhealth.
 
 import (
 	"context"

@@ -26,12 +26,12 @@ type Maintainer interface {
 	// Disconnect ends the session of a client.
 	Disconnect(ctx context.Context, client string) error
 
-	// RemoveNode and SetVoters are the methods of logapi.Resizer.
+	// RemoveNode and SetVoters are the methods of direct.ClusterNode.
 	RemoveNode(ctx context.Context, node uint64) error
 	SetVoters(ctx context.Context, voters int) error
-	// CancelRemoval is the method of logapi.RemovalCanceller.
+	// CancelRemoval is the method of direct.ClusterNode.
 	CancelRemoval(ctx context.Context, node uint64) error
-	// Rebalance and PauseMoves are the methods of logapi.Placer.
+	// Rebalance and PauseMoves are the methods of direct.ClusterNode.
 	Rebalance(ctx context.Context, replicas int) error
 	PauseMoves(ctx context.Context, paused bool) error
 	// PlanRevival and Revive are the methods of bourse.Broker.

@@ -8,6 +8,6 @@ import (
 
 // StopReserver is a Backend whose queues are in this process, so that stopping the process may cost a majority.
 type StopReserver interface {
-	// ReserveStop is the method of logapi.StopReserver.
+	// ReserveStop is the method of direct.ClusterNode.
 	ReserveStop(ctx context.Context, opts engine.StopOptions) (engine.StopReservation, error)
 }

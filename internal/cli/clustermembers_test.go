@@ -26,7 +26,7 @@ func TestClusterRemove(t *testing.T) {
 	p, cluster := resizable(t)
 	out, result := runInBackground(t, "cluster", "remove", "node3:7000", "-at", p.at)
 	out.await(t, "node 3: being removed: 0 of 2")
-	cluster.Progress(3, "being removed: 1 of 2 Raft groups done")
+	cluster.SetChange(3, "being removed: 1 of 2 Raft groups done")
 	out.await(t, "node 3: being removed: 1 of 2")
 	_, table, _ := p.run("", "cluster")
 	require.Regexp(t, `(?s)3 voters and 1 spare; 3 wanted: a spare is promoted.*node 3: being removed: 1 of 2.*node4:7000 +up +spare`, table)

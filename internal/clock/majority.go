@@ -14,10 +14,6 @@ const Agreement = 2 * time.Second
 // maxRoundTrip is the longest round trip that still says enough about the clock of another node.
 const maxRoundTrip = model.Instant(time.Second)
 
-// JoinCluster makes a node of a cluster tell m about the clocks of the other nodes. It does nothing for another engine.
-// Package replicate sets this hook. internal/backend/hooks.go explains hooks, and why this one is not there.
-var JoinCluster = func(engine any, m *Majority) {}
-
 // Majority compares the wall clock of a broker with those of the other nodes. Its methods may be called concurrently.
 type Majority struct {
 	keeper  *Keeper

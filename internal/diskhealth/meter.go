@@ -26,13 +26,9 @@ const (
 // ErrHung is the error of UnlessHung.
 var ErrHung = errtext.Errorf("%w: the disk hangs, so the log was left open; end the process", engine.ErrStorage)
 
-// Packages storage and replicate each set one of these hooks. internal/backend/hooks.go explains hooks, and why these are not there.
-var (
-	// Attach makes the log that is opened with a *storage.Options report to m.
-	Attach func(options any, m *Meter)
-	// OfNode returns the meter of a *replicate.Node, and nil for another engine.
-	OfNode = func(engine any) *Meter { return nil }
-)
+// Attach makes the log that is opened with a *storage.Options report to m. Package storage sets this hook. internal/backend/hooks.go
+// explains hooks, and why this one is not there.
+var Attach func(options any, m *Meter)
 
 // Meter derives the state of a disk from the calls of a log. Its methods may be called concurrently. Unless they say otherwise, they do
 // nothing on a nil Meter, which stands for a log that is not on a disk.

@@ -13,9 +13,6 @@ import (
 // broker propose the message again. Copying each message for that case would slow down all the others. So a publication borrows the
 // caller's memory until the log has encoded it, and if the command is refused, it reads the message back from that command.
 
-// refusalShower is an logapi.Log that calls Refused; see logapi.Proposal.
-type refusalShower interface{ ShowsRefused() }
-
 // Refused is an optional method of logapi.Proposal.
 func (p *publication) Refused(cmd []byte) {
 	if !p.borrowed {
@@ -39,10 +36,7 @@ func (p *publication) own() {
 
 // ownUnlessShown is own for a publication whose log would not show it the refused command.
 func (p *publication) ownUnlessShown(r *replica.Replica) {
-	if !p.borrowed {
-		return
-	}
-	if _, shows := r.Log.Engine().(refusalShower); !shows {
+	if r.Log.Owner != nil {
 		p.own()
 	}
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -106,10 +105,7 @@ func (w *workerNames) nodeOf(id model.ConsumerID) string {
 	if i < 0 {
 		return "a node that has left"
 	}
-	var names engine.NodeNames
-	if monitor, ok := w.broker.engine.(logapi.Monitor); ok {
-		names = engine.NamesOf(monitor.Report().Members)
-	}
+	names := engine.NamesOf(w.broker.clusterReport().Members)
 	return "node " + names.Of(w.nodes[i].Node)
 }
 

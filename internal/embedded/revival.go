@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/logapi"
 )
@@ -69,9 +70,9 @@ func (b *Broker) Revive(ctx context.Context, queue, planID string) error {
 }
 
 // revivable returns the engine and the Raft groups of a queue, in ascending order, if the cluster can revive queues.
-func (b *Broker) revivable(ctx context.Context, queue string) (e logapi.Reviver, groups []uint64, _ error) {
-	e, ok := b.engine.(logapi.Reviver)
-	if !ok {
+func (b *Broker) revivable(ctx context.Context, queue string) (_ direct.ClusterNode, groups []uint64, _ error) {
+	e := b.Replicas.Node
+	if e == nil {
 		return nil, nil, engine.Invalid("Options.Engine", "is not a cluster that places replicas, so no single queue can lose its majority")
 	}
 	if err := b.CheckOpen(); err != nil {
@@ -115,8 +116,8 @@ func (b *Broker) declaredIn(group uint64, surviving []engine.RevivedQueue) (all 
 }
 
 func (b *Broker) clusterReport() logapi.Report {
-	if e, ok := b.engine.(logapi.Monitor); ok {
-		return e.Report()
+	if b.Replicas.Node != nil {
+		return b.Replicas.Node.Report()
 	}
 	return logapi.Report{}
 }

@@ -34,10 +34,6 @@ type Source struct {
 	Peers bool
 }
 
-// JoinCluster makes the nodes of a cluster exchange the problems of their monitors. It does nothing for another engine.
-// Package replicate sets this hook. internal/backend/hooks.go explains hooks, and why this one is not there.
-var JoinCluster = func(engine any, m *Monitor) {}
-
 // AddSource includes the problems of s until remove is called.
 func (m *Monitor) AddSource(s Source) (remove func()) {
 	m.mu.Lock()

@@ -95,9 +95,6 @@ func showRefused(p logapi.Proposal, applied *logapi.Entry) {
 	}
 }
 
-// ShowsRefused is explained at logapi.Proposal.
-func (*Log) ShowsRefused() {}
-
 // proposalOf relies on the log returning the owner that Propose gave it.
 func proposalOf(c *storage.Committed) logapi.Proposal {
 	p, ok := c.Owner.(logapi.Proposal)

@@ -54,6 +54,8 @@ type Engine struct {
 
 func (e *Engine) Placement() logapi.Placement { return logapi.OneShard }
 
+func (e *Engine) Base() logapi.Engine { return e }
+
 func (e *Engine) Close() error {
 	if e.closing.Swap(true) {
 		return nil

@@ -91,9 +91,6 @@ func (l *MemoryLog) report(held int64) {
 // Propose calls Done before it returns.
 func (l *MemoryLog) Propose(p logapi.Proposal) error { return l.ProposeAll([]logapi.Proposal{p}) }
 
-// ShowsRefused is explained at logapi.Proposal.
-func (*MemoryLog) ShowsRefused() {}
-
 // ProposeAll is Propose for several proposals, in order. After an error none was proposed.
 func (l *MemoryLog) ProposeAll(ps []logapi.Proposal) error {
 	l.mu.Lock()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/storage"
 )
@@ -33,7 +34,7 @@ func decodeScrubNote(b []byte) scrubNote {
 // redactor returns that of the open replica, or nil. A single process has only one replica.
 func (e *Engine) redactor() storage.Redactor {
 	for _, l := range e.openLogs() {
-		if m, ok := l.m.(interface{ Redactor() storage.Redactor }); ok {
+		if m := direct.ReplicaOf(l.m); m != nil {
 			return m.Redactor()
 		}
 	}

@@ -2,14 +2,6 @@ package logapi
 
 import "github.com/boursemq/bourse/engine"
 
-// Monitor is an optional extension of Member that knows the state of all members.
-type Monitor interface {
-	Member
-	// Report returns this node's latest view of the cluster. It does not wait for the network, and may be called concurrently and after
-	// Close. The caller owns the slices.
-	Report() Report
-}
-
 // Report is the state of a cluster as one node sees it.
 type Report struct {
 	Members  []engine.MemberStats // all members, sorted by Node
@@ -30,14 +22,4 @@ type Report struct {
 	NeededBy []uint64
 	// Elections counts the new leaders that this node has seen in its Raft groups since it started.
 	Elections uint64
-}
-
-// Limited is an optional extension of Member that knows when its disks are low on space. Its methods may be called concurrently.
-type Limited interface {
-	Member
-	// Scarce reports whether publishes currently fail with ErrDiskFull. Commands that free space should then be small.
-	Scarce() bool
-	// Degraded returns an error that matches ErrDiskFull while this node has no space to follow the logs, or too few members have
-	// space to form a majority. Otherwise it returns nil.
-	Degraded() error
 }

@@ -3,7 +3,6 @@ package logapi
 import (
 	"context"
 	"io"
-	"time"
 )
 
 // Engine provides ordered, durable logs, one per replica. Each replica holds some of the broker's queues.
@@ -16,42 +15,11 @@ type Engine interface {
 	// Placement says how the broker distributes its queues over replicas.
 	Placement() Placement
 
+	// Base returns the local engine or the node that this engine is, or embeds. Through it a broker finds the methods that a wrapper hides.
+	Base() Engine
+
 	// Close closes every open log and releases the engine's resources. Further calls do nothing.
 	Close() error
-}
-
-// Member is an Engine that is one node of a cluster in which every node can propose to every Raft group. A clustered engine that is not a
-// Member accepts proposals only on the group's leader. Entry.Index is the same on all replicas.
-type Member interface {
-	Engine
-	// Node returns this node's id, which is non-zero and unique in the cluster.
-	Node() uint64
-	// Upgraded reports whether all nodes are known to run a release that implements Member.
-	Upgraded() bool
-	// Share makes this node's logs accept proposals even if the node is not the leader or cannot reach the others. The broker calls it
-	// once the metadata group shows that all nodes run a release that can read the resulting commands.
-	Share()
-	// Leader returns the id of the node that leads an open Raft group, or 0 if this node knows of no leader.
-	Leader(shard uint64) uint64
-	// Lease returns how long a node may be unreachable before the others requeue its consumers' unacked deliveries.
-	Lease() time.Duration
-	// Slept returns the total time that the computer has been suspended since some fixed moment, excluding what Go's monotonic clock
-	// has counted.
-	Slept() time.Duration
-	// Groups returns the number of Raft groups over which the broker spreads new queues, at least 1.
-	Groups() int
-}
-
-// Balancer is an optional extension of Member that balances Raft leaders across nodes. Its methods may be called concurrently, and after
-// Close.
-type Balancer interface {
-	Member
-	// HandOver starts transferring leadership of this node's Raft groups to other nodes, and does not block. The logs keep accepting
-	// proposals. The broker calls it at the start of a shutdown, possibly more than once.
-	HandOver()
-	// Progress returns the commands per second that this node has recently applied in a Raft group, and the number of log entries that it
-	// has stored but not yet applied. Both are 0 if the group is not open.
-	Progress(shard uint64) (load float64, lag uint64)
 }
 
 // Placement says how a broker's queues are distributed over the replicas of an Engine.
@@ -61,8 +29,8 @@ const (
 	// OneShard puts all queues into replica 1. A publish to several queues is then a single log entry, and so is the move of a dead
 	// letter.
 	OneShard Placement = iota
-	// ShardPerQueue puts all declarations into Raft group 1, the metadata group, and each queue into a group of its own. With a Member,
-	// queues share groups once there are Member.Groups of them.
+	// ShardPerQueue puts all declarations into Raft group 1, the metadata group, and each queue into a group of its own. Queues share
+	// groups once there are direct.ClusterNode.Groups of them.
 	ShardPerQueue
 )
 
@@ -83,21 +51,12 @@ type Log interface {
 	Close() error
 }
 
-// Follower is a Log whose replica may lag behind others. A single-process log need not implement it.
-type Follower interface {
-	Log
-	// CatchUp blocks until this replica has applied everything that was committed before the call.
-	CatchUp(ctx context.Context) error
-	// Behind reports whether the replica may be far behind: no CatchUp has succeeded since it last lost contact with the others.
-	Behind() bool
-}
-
 // Proposal is a command submitted to a Log.
 //
 // # Optional methods
 //
-// A proposal may have the following methods, which a Log finds by type assertions. One that is missing counts as false, or as no limit. A
-// custom engine may ignore all of them. Both built-in engines use these:
+// A proposal may have the following methods, which a Log finds by type assertions. One that is missing counts as false, or as no limit.
+// Both engines use these:
 //
 //   - Patience() context.Context limits how long Propose waits for room in the log; nil is no limit. Without it, a caller cannot give up
 //     while the disk does not respond. See storage.Impatient.
@@ -106,7 +65,7 @@ type Follower interface {
 //   - Moves() bool reports that the command copies a message whose original is removed next. A disk that is low on space still takes it,
 //     and a full one does not. See storage.Mover.
 //   - Refused(cmd []byte) is called before Done if the Code of the answer is not 0, with the command, which is valid only during the call.
-//     A Log that always does so has a method ShowsRefused(). For any other Log, the broker copies each message of PublishAsync.
+//     Only a direct.Log does not call it.
 //
 // The engine of a single process also uses these:
 //
@@ -122,6 +81,7 @@ type Follower interface {
 //   - CanWait() bool reports that nothing waits for the command. A Log may then hold it back for some milliseconds, to commit it together
 //     with later ones. The order of commands must not change.
 //   - Confirmed() bool reports that the publisher has its confirm, or gets it, without waiting for Done.
+//   - Yields() bool reports that the publisher has waited for room itself, so that Propose need not; see direct.Log.AwaitRoom.
 //   - Park() is called if a publish has to wait for the node of an exclusive queue, so that it holds up no other publishes.
 //   - AppendHead(dst []byte) (head, body []byte) may be called in place of AppendTo, and saves a copy of a large body. The command is then
 //     what it has appended, followed by body, which stays valid until Propose returns or Done is called.
@@ -168,17 +128,11 @@ type Bodies interface {
 	Free(ref Ref)
 }
 
-// Weighed is an optional extension of Bodies, for a Member that uses more than a few bytes of memory per command. That memory counts
+// Weighed is the Bodies of a log that uses more than a few bytes of memory per command. That memory counts
 // against the broker's limit.
 type Weighed interface {
 	// Memory returns the bytes used for the whole log, or 0 if there are no references.
 	Memory() int64
-}
-
-// Catalogue is the Machine of the metadata group, which knows the other Raft groups. An engine consults it when a node is replaced.
-type Catalogue interface {
-	// Shards returns the other Raft groups in use as of the last Apply, whether open or not. It may be called at any time.
-	Shards() []uint64
 }
 
 // Machine is the state machine to which a Log applies its commands. The log calls its methods one at a time, in log order. Only a

@@ -5,24 +5,6 @@ import (
 	"errors"
 )
 
-// Placer is an optional extension of Member that can store each Raft group on some of the nodes, which are the hosts of the group. Any
-// other node acts as a proxy for the group: it opens the group's log and proposes to it as a host does, but applies no commands. With a
-// Placer, each Machine is a Sharer and each Log an Asker. The methods may be called concurrently.
-type Placer interface {
-	Member
-	// Replicas returns the default number of hosts of a group, which is 0 while every node stores every group, and the maximum number.
-	Replicas() (defaultHosts, maxHosts int)
-	// Hosts returns the nodes that store a group, ascending, or nil if all do. stalled reports that the group has lost its
-	// majority while the metadata group has not.
-	Hosts(shard uint64) (nodes []uint64, stalled bool)
-	// AwaitHosts returns nil when a group has at least the given number of hosts. Errors: ErrClosed or ctx.Err().
-	AwaitHosts(ctx context.Context, shard uint64, hosts int) error
-	// Rebalance sets the default number of hosts, and PauseMoves whether moves may start. Each returns nil once that is durable. The caller
-	// must have checked that FeaturePlacement is enabled. Errors are those of Resizer.Remove.
-	Rebalance(ctx context.Context, replicas int) error
-	PauseMoves(ctx context.Context, paused bool) error
-}
-
 // Need describes the placement requirements of the queues in one Raft group.
 type Need struct {
 	Group    uint64
@@ -33,19 +15,17 @@ type Need struct {
 	ShardsOf []uint64 // for each shard of a sharded queue in the group, a number that identifies that queue
 }
 
-// Needer is a Catalogue that knows the placement requirements of the Raft groups.
-type Needer interface {
-	Catalogue
-	// Needs returns a Need for each group that Shards returns, in ascending order. It may be called at any time.
-	Needs() []Need
-}
-
 // ErrMoved means that a node has changed from host to proxy of a group, or the reverse. The caller must check the node's role, and retry.
 var ErrMoved = errors.New("bourse: the replica has moved")
 
-// Asker is the Log of a node that may be a proxy. It forwards queries to the hosts of the group.
+// Asker is a Log whose state is on other nodes too, or only there. The nodes that store a group are its hosts. Any other node is a proxy:
+// it proposes as a host does, but applies no commands, and forwards its queries.
 type Asker interface {
-	Follower
+	Log
+	// CatchUp blocks until this replica has applied everything that was committed before the call.
+	CatchUp(ctx context.Context) error
+	// Behind reports whether the replica may be far behind: no CatchUp has succeeded since it last lost contact with the others.
+	Behind() bool
 	// Ask sends a query to Sharer.Answer at a host, and returns the response. The host has applied every command whose effects this node
 	// has seen. If the host fails, Ask tries another, so a query must be idempotent. Errors: ErrMoved if this node is a host, ErrClosed, or
 	// ErrNoQuorum when ctx ends.
@@ -86,14 +66,8 @@ type Sharer interface {
 	Feed(session uint32, wake func()) Feed
 	// Answer answers the query of a proxy, and may block until ctx ends. It may be called at any time. The only error is ErrMoved.
 	Answer(ctx context.Context, query []byte) ([]byte, error)
-}
-
-// PinKeeper is an optional extension of Sharer, whose backups continue when the replica that they read from moves to another node.
-type PinKeeper interface {
-	Sharer
-
-	// AnswerPinned is Answer for a node that is no host any more. It answers only the queries about what Pinner.Pin has kept, and returns
-	// ErrMoved for all others. It may be called at any time.
+	// AnswerPinned is Answer for a node that is no host any more, so that a backup continues when its replica moves. It answers only the
+	// queries about what is Pinned, and returns ErrMoved for all others.
 	AnswerPinned(ctx context.Context, query []byte) ([]byte, error)
 }
 

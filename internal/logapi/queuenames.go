@@ -5,8 +5,7 @@ import (
 	"strings"
 )
 
-// QueueLister is an optional extension of a Catalogue, for messages that name queues. Its methods return sorted names, and may be
-// called at any time.
+// QueueLister serves the messages that name queues. Its methods return sorted names, and may be called at any time.
 type QueueLister interface {
 	// QueuesIn returns the queues in some Raft groups.
 	QueuesIn(groups []uint64) []string

@@ -7,22 +7,20 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
 // AwaitCurrent returns when the replica has applied all commands that were confirmed before the call, at any node. It proposes nothing.
 func (l *Log) AwaitCurrent(ctx context.Context) error {
-	if f, ok := l.engine.(logapi.Follower); ok && l.cluster.AnyNode() {
-		return l.OrGone(l.cluster.UnlessDiskFull(l.env.Guard.Shield(ctx), f.CatchUp))
+	if l.Hosts != nil && l.cluster.AnyNode() {
+		return l.OrGone(l.cluster.UnlessDiskFull(l.env.Guard.Shield(ctx), l.Hosts.CatchUp))
 	}
 	return nil
 }
 
 // Behind reports whether the replica may be far behind: no AwaitCurrent has succeeded since it was opened, or since its leader changed.
 func (l *Log) Behind() bool {
-	f, ok := l.engine.(logapi.Follower)
-	return ok && l.cluster.AnyNode() && f.Behind()
+	return l.Hosts != nil && l.cluster.AnyNode() && l.Hosts.Behind()
 }
 
 // probeWait is how long the callers of AwaitCurrentBriefly wait. A replica that keeps up needs one round trip.

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/embedded/brokerenv"
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/logapi"
@@ -22,7 +23,8 @@ type Log struct {
 	number  uint64
 	kind    Kind
 
-	// Open sets these three.
+	// Open sets these four.
+	direct.Shared
 	engine logapi.Log
 	local  *localengine.Log
 	reader payload.Reader
@@ -74,6 +76,7 @@ func New(env *brokerenv.Env, cluster Cluster, number uint64, kind Kind) *Log {
 // Open connects l to the log that the engine has opened. The caller holds the replica lock.
 func (l *Log) Open(log logapi.Log) {
 	l.engine = log
+	l.Shared = direct.SharedOf(log)
 	l.reader.Log = log
 	if local, ok := log.(*localengine.Log); ok {
 		l.reader.Store = local.Store()

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/logapi"
 )
@@ -36,14 +35,13 @@ func (l *Log) stalled() (is, can bool) {
 	if !l.InMemory() {
 		return l.cluster.Stalled(l.number)
 	}
-	owner, elsewhere := l.engine.(direct.Log)
-	return elsewhere && owner.Stalled(), elsewhere
+	return l.Owner != nil && l.Owner.Stalled(), l.Owner != nil
 }
 
 // AwaitOwner waits while this node holds too many commands for the log. Only that of another node's local queues holds any.
 func (l *Log) AwaitOwner(ctx context.Context) error {
-	if owner, elsewhere := l.engine.(direct.Log); elsewhere {
-		return owner.AwaitRoom(ctx)
+	if l.Owner != nil {
+		return l.Owner.AwaitRoom(ctx)
 	}
 	return nil
 }

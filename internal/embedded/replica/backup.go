@@ -35,12 +35,11 @@ type Cut struct {
 // recordedEntryBytes is the memory that a recorded command takes in addition to its own bytes.
 const recordedEntryBytes = 128
 
-// Cut captures the state and starts the recording, which breaks off when budget is used up. The log must be an logapi.Pinner. The caller
-// must call Stop and Release.
+// Cut captures the state and starts the recording, which breaks off when budget is used up. The log must be that of a Raft group. The
+// caller must call Stop and Release.
 func (b *Backups) Cut(budget *atomic.Int64) (_ *Cut, err error) {
-	log, _ := b.log.Engine().(logapi.Pinner)
 	c := &Cut{owner: b, budget: budget}
-	c.Pinned, err = log.Pin(func() {
+	c.Pinned, err = b.log.Group.Pin(func() {
 		b.state.Lock()
 		defer b.state.Unlock()
 		c.View = b.state.MachineLocked().View()

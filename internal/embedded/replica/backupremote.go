@@ -77,7 +77,7 @@ var (
 	})
 )
 
-// AnswerPinned implements logapi.PinKeeper: it serves the calls about a cut that exists, whatever the role of the replica is now.
+// AnswerPinned implements logapi.Sharer: it serves the calls about a cut that exists, whatever the role of the replica is now.
 func (r *Replica) AnswerPinned(ctx context.Context, request []byte) ([]byte, error) {
 	in := wire.NewReader(request)
 	name := in.String()
@@ -108,7 +108,7 @@ func newCutCall[R any](name string, f func(*servedCut, cutRequest) (R, error)) h
 	})
 }
 
-// serveCut makes a cut for a proxy, and returns its log index. The proxy has checked that the logs implement logapi.Pinner.
+// serveCut makes a cut for a proxy, and returns its log index.
 func (b *Backups) serveCut(_ context.Context, q cutRequest) (index uint64, _ error) {
 	budget := new(atomic.Int64)
 	budget.Store(remoteRecordingBytes)
@@ -199,7 +199,7 @@ type RemoteCut struct {
 // RemoteCut chooses the host. stuck reports whether the writer of the backup has been blocked for a long time. The error is ErrCutLost if
 // the replica is no proxy any more. The caller must call Release.
 func (b *Backups) RemoteCut(ctx context.Context, stuck func() bool) (*RemoteCut, error) {
-	host, err := b.hosts().Host(ctx)
+	host, err := b.log.Hosts.Host(ctx)
 	return &RemoteCut{env: b.env, host: host, id: brokerenv.RandomID(), stuck: stuck}, orCutLost(err)
 }
 

@@ -52,7 +52,7 @@ func (b *bodyReader) fetch(ctx context.Context, places []consumer.Place, bytes i
 // fetchFromLeader calls readStored at the leader, if that is another node.
 func (b *bodyReader) fetchFromLeader(p consumer.Place, size uint32, limit time.Duration) (stored []byte, ok bool) {
 	var leader logapi.Host
-	if hosts := b.hosts(); hosts != nil {
+	if hosts := b.log.Hosts; hosts != nil {
 		leader = hosts.Leader()
 	}
 	if leader == nil || limit <= 0 {

@@ -23,7 +23,7 @@ func (b *Backpressure) takeReport(_ context.Context, r waitsReport) ([]admit.Han
 func (b *Backpressure) ExchangeHandlerWaits(ctx context.Context) {
 	const fromLeader = 0 // no node has this session
 	own := waitsReport{Session: b.env.Mode.NodeSession(), Waits: b.env.HandlerWaits.Own()}
-	hosts := b.hosts()
+	hosts := b.log.Hosts
 	if hosts == nil || own.Session == 0 || len(own.Waits) == 0 {
 		return
 	}

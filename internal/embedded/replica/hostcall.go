@@ -60,7 +60,7 @@ func (call hostCall[P, A, R]) do(ctx context.Context, p P, a A) (result R, err e
 	for {
 		role := c.state.Role()
 		if role.IsProxy() {
-			result, err = call.send(ctx, c.env, c.hosts(), a)
+			result, err = call.send(ctx, c.env, c.log.Hosts, a)
 			if errors.Is(err, logapi.ErrMoved) {
 				continue
 			}
@@ -99,7 +99,7 @@ func (call hostCall[P, A, R]) try(p P, a A) (result R, ok bool) {
 func (call hostCall[P, A, R]) tryUntil(ctx context.Context, p P, a A) (result R, ok bool) {
 	c := p.replicaCore()
 	if c.state.IsProxy() {
-		if !c.hosts().Reachable() {
+		if !c.log.Hosts.Reachable() {
 			return result, false
 		}
 		var cancel context.CancelFunc
@@ -110,10 +110,4 @@ func (call hostCall[P, A, R]) tryUntil(ctx context.Context, p P, a A) (result R,
 	}
 	result, err := call.do(ctx, p, a)
 	return result, err == nil
-}
-
-// hosts returns the way to the hosts of the replica. It is nil if the engine has no proxies.
-func (c *core) hosts() logapi.Asker {
-	log, _ := c.log.Engine().(logapi.Asker)
-	return log
 }

@@ -46,7 +46,7 @@ var callRenew = newHostCall("renew", leasesOf, (*LeaseRenewer).request)
 // RenewAtLeader asks the leader to renew the lease of a session. It returns true when this replica has applied the renewal and the session
 // has not ended. After false the caller must propose the renewal itself, and learns the cause from the answer.
 func (lr *LeaseRenewer) RenewAtLeader(ctx context.Context, session uint32, lease time.Duration) bool {
-	hosts := lr.hosts()
+	hosts := lr.log.Hosts
 	if hosts == nil {
 		return false
 	}

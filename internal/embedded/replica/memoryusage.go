@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
@@ -66,7 +67,7 @@ func (a *memoryAccount) addLocked(change model.MemoryUsage) {
 
 // countBodiesLocked reports the change in the memory of bodies, if the engine measures that.
 func (a *memoryAccount) countBodiesLocked(bodies logapi.Bodies) {
-	if w, ok := bodies.(logapi.Weighed); ok {
+	if w := direct.WeighedOf(bodies); w != nil {
 		before := a.bodies
 		a.bodies = w.Memory()
 		a.addLocked(model.MemoryUsage{Messages: a.bodies - before})

@@ -100,14 +100,14 @@ func (md *Metadata) topology() *topology.Topology {
 
 // The engine finds the following methods on its logapi.Machine, so they belong to Replica.
 
-// Features implements logapi.Featured.
+// Features implements direct.Replica.
 func (r *Replica) Features() []engine.Feature {
 	r.State.Lock()
 	defer r.State.Unlock()
 	return r.State.MachineLocked().Features()
 }
 
-// Shards implements logapi.Catalogue: it returns the numbers of all Raft groups that hold queues.
+// Shards implements direct.Replica: it returns the numbers of all Raft groups that hold queues.
 func (r *Replica) Shards() (all []uint64) {
 	t := r.Metadata.topology()
 	for _, plan := range t.Plans() {
@@ -121,7 +121,7 @@ func (r *Replica) Shards() (all []uint64) {
 	return all
 }
 
-// Needs implements logapi.Needer.
+// Needs implements direct.Replica.
 func (r *Replica) Needs() []logapi.Need { return r.Metadata.topology().Needs() }
 
 // QueuesIn implements logapi.QueueLister.

@@ -72,7 +72,7 @@ func (p *QueuePlacer) awaitHost(ctx context.Context, o topology.Outline) bool {
 	if ctx.Err() != nil {
 		return false
 	}
-	if _, err := callFollows.send(ctx, p.env, p.hosts(), o); err != nil {
+	if _, err := callFollows.send(ctx, p.env, p.log.Hosts, o); err != nil {
 		return false
 	}
 	p.state.Look(func(*machine.Machine) { p.placed = &o })

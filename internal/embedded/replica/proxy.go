@@ -12,8 +12,6 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-var _ logapi.PinKeeper = (*Replica)(nil)
-
 // Visit implements logapi.Sharer: the replica becomes a proxy.
 func (r *Replica) Visit() {
 	r.State.Lock()

@@ -3,13 +3,10 @@ package replica
 import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-var _ logapi.Revivable = (*Replica)(nil)
-
-// Contents implements logapi.Revivable.
+// Contents implements direct.Replica.
 func (r *Replica) Contents() (c engine.ReplicaContents) {
 	r.State.Look(func(m *machine.Machine) {
 		c.LastActive = clock.WallTime(m.Now, m.Offset)
@@ -23,8 +20,8 @@ func (r *Replica) Contents() (c engine.ReplicaContents) {
 	return c
 }
 
-// AppendRevival implements logapi.Revivable.
+// AppendRevival implements direct.Replica.
 func (*Replica) AppendRevival(dst []byte) []byte { return machine.AppendRevival(dst) }
 
-// Superseded implements logapi.Revivable.
+// Superseded implements direct.Replica.
 func (r *Replica) Superseded() { r.Consumers.Supersede() }

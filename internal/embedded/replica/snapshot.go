@@ -17,7 +17,7 @@ func (r *Replica) Snapshot() (io.WriterTo, error) {
 	return r.State.MachineLocked().View(), nil
 }
 
-// Redactor is for the engine, which finds this method by its name. It returns nil if nothing was ever erased.
+// Redactor implements direct.Replica.
 func (r *Replica) Redactor() storage.Redactor {
 	if r.env.Erasures.Last() == 0 {
 		return nil

@@ -26,14 +26,10 @@ func unsupported(verb string) error {
 }
 
 func (m *clusterNode) Compact(ctx context.Context) error {
-	node, ok := m.node.(logapi.Compactor)
-	if !ok {
-		return m.leaderOnly.Compact(ctx)
-	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return node.Compact(m.env.Guard.Shield(ctx))
+	return m.node.Compact(m.env.Guard.Shield(ctx))
 }
 
 const (
@@ -47,9 +43,6 @@ var errRetryBackup = errors.New("this node lags, or Raft groups keep changing: r
 // Backup reads one replica of each Raft group, and proposes nothing. Package export explains how their states are brought to the same
 // moment.
 func (m *clusterNode) Backup(ctx context.Context, w io.Writer) error {
-	if _, ok := m.set.First.Log.Engine().(logapi.Pinner); !ok {
-		return m.leaderOnly.Backup(ctx, w)
-	}
 	ctx = m.env.Guard.Shield(ctx)
 	err := errRetryBackup
 	for i := 0; i < backupAttempts && errors.Is(err, errRetryBackup); i++ {

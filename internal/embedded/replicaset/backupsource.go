@@ -50,14 +50,13 @@ func (w *watchedWriter) isStuck() bool {
 // sourceOf returns the source for a group. budget limits the bytes of commands that the replicas of this node record.
 func sourceOf(ctx context.Context, r *replica.Replica, budget *atomic.Int64, out *watchedWriter) (backupSource, error) {
 	if role := r.State.Role(); !r.State.IsProxy() {
-		log, _ := r.Log.Engine().(logapi.Pinner) // all logs of an engine are alike
-		return &localSource{Pinner: log, replica: r, role: role, budget: budget, out: out}, nil
+		return &localSource{Asker: r.Log.Group, replica: r, role: role, budget: budget, out: out}, nil
 	}
 	return r.Backups.RemoteCut(ctx, out.isStuck)
 }
 
 type localSource struct {
-	logapi.Pinner
+	logapi.Asker
 	replica *replica.Replica
 	role    replicastate.Role
 	budget  *atomic.Int64

@@ -8,7 +8,6 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -39,8 +38,7 @@ func (rs *Set) Stale(r *replica.Replica) bool {
 
 // Leaderless reports whether r is a Raft group that is stalled, or whose leader this node does not know.
 func (rs *Set) Leaderless(r *replica.Replica) bool {
-	node, ok := rs.engine.(logapi.Member)
-	return ok && !r.Log.InMemory() && (node.Leader(r.Log.Number()) == 0 || r.Log.Stalled())
+	return rs.Node != nil && !r.Log.InMemory() && (rs.Node.Leader(r.Log.Number()) == 0 || r.Log.Stalled())
 }
 
 // AwaitCurrent returns when the broker routes by a topology that has everything that was declared before the call. Until then no caller may

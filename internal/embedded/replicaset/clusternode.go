@@ -10,11 +10,11 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/embedded/brokerenv"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -24,14 +24,13 @@ import (
 // session.go describes the node's session, clustertime.go the cluster time, and timeofday.go the wall clocks.
 type clusterNode struct {
 	leaderOnly
-	node     logapi.Member   // fixed, as are all fields above listening
-	upgrader logapi.Upgrader // node, if it implements that interface; nil otherwise
-	clocks   *clock.Majority
-	startID  uint64        // random; with it, the node gets its session back after its lease has lapsed
-	started  model.Instant // on the scale of Clock.Own
-	done     chan struct{} // closed when run has returned; nil: it was not started
-	wakeup   chan struct{} // capacity 1; sent by wake, received by run
-	live     chan struct{} // closed, under the first replica's lock, when its log has the time of a running cluster
+	node    direct.ClusterNode // fixed, as are all fields above listening
+	clocks  *clock.Majority
+	startID uint64        // random; with it, the node gets its session back after its lease has lapsed
+	started model.Instant // on the scale of Clock.Own
+	done    chan struct{} // closed when run has returned; nil: it was not started
+	wakeup  chan struct{} // capacity 1; sent by wake, received by run
+	live    chan struct{} // closed, under the first replica's lock, when its log has the time of a running cluster
 
 	clocksChanged chan struct{} // capacity 1; received by findTime
 
@@ -69,7 +68,7 @@ const (
 	renewAfter   = 5           // a lease is renewed when a fifth of it has passed
 )
 
-func newClusterNode(base leaderOnly, node logapi.Member) *clusterNode {
+func newClusterNode(base leaderOnly, node direct.ClusterNode) *clusterNode {
 	m := &clusterNode{
 		leaderOnly: base, node: node, startID: brokerenv.RandomID(), started: base.env.Clock.Own(),
 		receiptCursor: map[uint64]model.Receipt{},
@@ -78,12 +77,11 @@ func newClusterNode(base leaderOnly, node logapi.Member) *clusterNode {
 	}
 	m.cutOffs.node = m
 	m.cutOffs.wake = make(chan struct{}, 1)
-	m.upgrader, _ = node.(logapi.Upgrader)
 	m.clocks = clock.NewMajority(base.env.Clock, func() {
 		chans.Notify(m.clocksChanged)
 		m.wake() // a test's clock may stand still, and then there are no ticks
 	})
-	clock.JoinCluster(node, m.clocks)
+	direct.PartsOf(node).ShareClocks(m.clocks)
 	return m
 }
 
@@ -116,7 +114,7 @@ func (m *clusterNode) Grouping() (g topology.Grouping) {
 	g.Replicas, _ = m.set.replicas()
 	g.Local = m.env.FastTransient
 	for _, r := range m.set.All() {
-		load, _ := m.progress(r)
+		load, _ := m.node.Progress(r.Log.Number())
 		if _, stalled := m.set.hosts(r.Log.Number()); stalled {
 			load = topology.Stalled
 		}
@@ -127,21 +125,17 @@ func (m *clusterNode) Grouping() (g topology.Grouping) {
 	return g
 }
 
-// groupsPerNode returns the default number of Raft groups of a new cluster. It returns 0 if Member.Groups applies instead.
+// groupsPerNode returns the default number of Raft groups of a new cluster. It returns 0 if ClusterNode.Groups applies instead.
 func (m *clusterNode) groupsPerNode() int {
 	isNew := false
 	m.set.First.State.Look(func(state *machine.Machine) { isNew = state.GroupsPerNode() })
-	if node, ok := m.node.(interface{ DefaultGroups() int }); ok && isNew {
-		return node.DefaultGroups()
+	if isNew {
+		return m.node.DefaultGroups()
 	}
 	return 0
 }
 
-func (m *clusterNode) HandOver() {
-	if node, ok := m.node.(logapi.Balancer); ok {
-		node.HandOver()
-	}
-}
+func (m *clusterNode) HandOver() { m.node.HandOver() }
 
 func (m *clusterNode) AwaitReadyUnlessFull(ctx context.Context) error {
 	if !m.Joining() {

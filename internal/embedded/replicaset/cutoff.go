@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/invariant"
@@ -23,15 +24,6 @@ import (
 //
 // Only a leader begins, so a group without a majority keeps its consumers, and a healthy cluster writes nothing. Safety depends on the
 // order of the steps alone. A demand is repeated until the consumers are gone, so any step may be lost.
-
-// contacts is the optional interface by which the log of the metadata group tells what its node knows of the others. Its methods do not
-// block, and only liveness depends on them.
-type contacts interface {
-	// InTouchWith reports whether messages pass in both directions between this node and another.
-	InTouchWith(node uint64) bool
-	// OthersHaveLeases reports whether another node says that it has a lease.
-	OthersHaveLeases() bool
-}
 
 const (
 	// stepsPerLease divides a lease into the time that a node tries to catch up, which is also the time that its handlers get.
@@ -78,8 +70,8 @@ func (c *cutOffs) applied(entries []logapi.Entry) {
 // run ends with Env.Running.
 func (c *cutOffs) run() {
 	m := c.node
-	others, ok := m.set.First.Log.Engine().(contacts)
-	for ok && m.env.Running.Err() == nil {
+	others := m.set.First.Log.Group
+	for m.env.Running.Err() == nil {
 		tick, end := m.withTimeout(model.Instant(tickInterval))
 		chans.Await(tick, c.wake)
 		end()
@@ -129,7 +121,7 @@ func consumersOf(r *replica.Replica, session uint32) (ids []model.ConsumerID) {
 }
 
 // demandFromSilent takes step 1 in the groups that this node leads.
-func (c *cutOffs) demandFromSilent(others contacts) {
+func (c *cutOffs) demandFromSilent(others direct.GroupLog) {
 	m, before := c.node, c.silent
 	c.silent = nil
 	sessions, now := c.outOfTouch(others)
@@ -154,7 +146,7 @@ func (c *cutOffs) demandFromSilent(others contacts) {
 }
 
 // outOfTouch returns the sessions of the nodes with which this one is out of touch, and the time of the metadata group.
-func (c *cutOffs) outOfTouch(others contacts) (sessions []uint32, now model.Instant) {
+func (c *cutOffs) outOfTouch(others direct.GroupLog) (sessions []uint32, now model.Instant) {
 	var nodes []uint64
 	var all []uint32
 	c.node.set.First.State.Look(func(metadata *machine.Machine) {
@@ -207,8 +199,8 @@ func (c *cutOffs) step() model.Instant { return model.Instant(c.node.node.Lease(
 // markIfUnreached tries to catch up with a group. If that fails it returns true, and the group counts as stalled until it is reached.
 func (c *cutOffs) markIfUnreached(r *replica.Replica) bool {
 	m := c.node
-	group, ok := r.Log.Engine().(logapi.Follower)
-	if !ok {
+	group := r.Log.Hosts
+	if group == nil {
 		return false
 	}
 	try, end := m.withTimeout(c.step())
@@ -227,7 +219,7 @@ func (c *cutOffs) markIfUnreached(r *replica.Replica) bool {
 
 // findUnreached tries all groups while this node is out of touch with another that keeps its lease. A demand comes only for a group in
 // which the node has consumers, but its routing waits for every group that gets or loses a queue.
-func (c *cutOffs) findUnreached(others contacts) {
+func (c *cutOffs) findUnreached(others direct.GroupLog) {
 	m, before := c.node, c.apart
 	c.apart = nil
 	sessions, now := c.outOfTouch(others)
@@ -259,7 +251,7 @@ func (c *cutOffs) findUnreached(others contacts) {
 
 // dropOwnWithoutLease removes this node's consumers from the groups that it still leads without a lease, such as those with one replica.
 // It cannot see that its session has ended, and no other node can act on that. In an outage no node has a lease, and the consumers stay.
-func (c *cutOffs) dropOwnWithoutLease(others contacts) {
+func (c *cutOffs) dropOwnWithoutLease(others direct.GroupLog) {
 	m := c.node
 	now := m.env.Clock.Own()
 	switch {

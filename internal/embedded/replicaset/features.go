@@ -20,8 +20,8 @@ import (
 func (m *clusterNode) SetRules(r *replica.Replica) {
 	isNew := false
 	r.State.Look(func(state *machine.Machine) { isNew = r == m.set.First && !state.Opened() })
-	if isNew && m.upgrader != nil {
-		m.upgrader.Found(m.env.Running)
+	if isNew {
+		m.node.Found(m.env.Running)
 	}
 	m.raiseRules(r)
 }
@@ -34,7 +34,7 @@ func (m *clusterNode) raiseRules(r *replica.Replica) {
 	}
 	allowed := m.set.First.State.Rules()
 	if r == m.set.First {
-		allowed = machine.RulesOf(m.agreed())
+		allowed = machine.RulesOf(m.node.Agree())
 	}
 	if want := max(allowed, machine.RulesBaseline); want > have {
 		r.Leader.SetRules(want)
@@ -50,15 +50,13 @@ func (m *clusterNode) Need(ctx context.Context, f engine.Feature, field string) 
 		switch {
 		case started:
 			return m.AwaitReadyUnlessFull(ctx)
-		case m.upgrader == nil:
-			return cannotStart(f, field)
 		case !current: // the feature may have started, and this node only lags
 			if err := m.set.AwaitCurrent(ctx); err != nil {
 				return err
 			}
 			continue
 		}
-		if lacking := m.upgrader.Lacking(f); len(lacking) > 0 {
+		if lacking := m.node.Lacking(f); len(lacking) > 0 {
 			return &engine.FeatureError{Field: field, Feature: f, Members: lacking, Names: m.namesOf(lacking...)}
 		}
 		pause, end := m.withTimeout(model.Instant(tickInterval)) // check again, since a member may go down before all have agreed
@@ -75,12 +73,4 @@ func (m *clusterNode) Need(ctx context.Context, f engine.Feature, field string) 
 			return errtext.Errorf("%w: %s waits for the cluster to start the feature %s: %w", engine.ErrNoQuorum, field, f, ctx.Err())
 		}
 	}
-}
-
-// agreed returns the features that the leader of the metadata group may start.
-func (m *clusterNode) agreed() []engine.Feature {
-	if m.upgrader == nil {
-		return nil
-	}
-	return m.upgrader.Agree()
 }

@@ -113,11 +113,9 @@ func (rs *Set) openGroups(ctx context.Context, plans []topology.Plan) error {
 
 func (rs *Set) open(ctx context.Context, number uint64, initial func() *machine.Machine) error {
 	r := replica.New(rs.env, number, initial)
-	log, err := rs.engine.Open(ctx, number, r)
-	if err != nil {
+	if err := rs.openLog(ctx, r); err != nil {
 		return err
 	}
-	r.Opened(log)
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	rs.numbers[number] = r

@@ -12,7 +12,6 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -124,8 +123,8 @@ func (rs *Set) lifetimeIn(ctx context.Context, r *replica.Replica, id model.Queu
 	if r == nil {
 		return replica.Lifetime{}, nil
 	}
-	if hosts, ok := r.Log.Engine().(logapi.Asker); ok && r.State.IsProxy() {
-		if r.Log.Stalled() && !hosts.Reachable() {
+	if r.State.IsProxy() {
+		if r.Log.Stalled() && !r.Log.Hosts.Reachable() {
 			return replica.Lifetime{}, commandlog.ErrStalled
 		}
 		var cancel context.CancelFunc

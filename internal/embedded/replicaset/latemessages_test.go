@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
@@ -19,7 +20,7 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-type lostHosts struct{ logapi.Asker }
+type lostHosts struct{ direct.GroupLog }
 
 func (lostHosts) Reachable() bool { return false }
 

@@ -67,8 +67,8 @@ func (m *leaderOnly) WallCorrection() model.Instant { return m.env.Clock.Correct
 
 func (m *leaderOnly) Health() backend.Health {
 	var r logapi.Report
-	if monitor, ok := m.set.engine.(logapi.Monitor); ok {
-		r = monitor.Report()
+	if m.set.Node != nil {
+		r = m.set.Node.Report()
 	}
 	disk := m.env.Disk.Status().State
 	if disk.Unusable() && r.Members == nil { // the report of a node names the node

@@ -7,11 +7,9 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/direct"
-	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/embedded/brokerenv"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/localengine"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -82,18 +80,19 @@ func modeOf(rs *Set) Mode {
 	base := leaderOnly{env: rs.env, set: rs, id: model.SessionID(brokerenv.RandomID() | 1)}
 	rs.env.LostLog = engine.ErrNotLeader
 	rs.env.On.SessionsChanged = func() {}
-	switch e := rs.engine.(type) {
-	case *localengine.Engine:
+	if e, ok := rs.engine.(*localengine.Engine); ok {
 		rs.env.LostLog = engine.ErrStorage
 		rs.env.Disk = e.Disk()
 		rs.env.Ownership = e.Offsite().Ownership()
 		rs.env.TracesStarts = e.TracesStarts()
 		return &singleProcess{leaderOnly: base, engine: e}
-	case logapi.Member:
-		rs.env.Disk = diskhealth.OfNode(e)
-		rs.env.FastTransient = direct.Of(e).FastTransient
-		rs.locals.link = direct.Of(e).Link
-		m := newClusterNode(base, e)
+	}
+	if rs.Node != nil {
+		parts := direct.PartsOf(rs.Node)
+		rs.env.Disk = parts.Disk
+		rs.env.FastTransient = parts.FastTransient
+		rs.locals.link = parts.Link
+		m := newClusterNode(base, rs.Node)
 		rs.locals.self = m
 		rs.env.On.SessionsChanged = m.wake
 		return m

@@ -16,20 +16,20 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// replicas calls logapi.Placer.Replicas. It returns zeros if the engine is no Placer.
+// replicas calls ClusterNode.Replicas. It returns zeros in a single process.
 func (rs *Set) replicas() (usual, limit int) {
-	if rs.placer == nil {
+	if rs.Node == nil {
 		return 0, 0
 	}
-	return rs.placer.Replicas()
+	return rs.Node.Replicas()
 }
 
-// hosts calls logapi.Placer.Hosts. It returns nothing if the engine is no Placer, and for the metadata group, which every node stores.
+// hosts calls ClusterNode.Hosts. It returns nothing in a single process, and for the metadata group, which every node stores.
 func (rs *Set) hosts(group uint64) (nodes []uint64, stalled bool) {
-	if rs.placer == nil || group == replica.MetadataNumber {
+	if rs.Node == nil || group == replica.MetadataNumber {
 		return nil, false
 	}
-	return rs.placer.Hosts(group)
+	return rs.Node.Hosts(group)
 }
 
 func (m *leaderOnly) Stalled(group uint64) (is, can bool) {
@@ -42,7 +42,7 @@ func (rs *Set) CheckReplicas(ctx context.Context, q *model.Settings) error {
 	if q.Replicas == 0 {
 		return nil
 	}
-	if rs.placer == nil {
+	if rs.Node == nil {
 		return engine.Invalid("Queue.Replicas", "is set, but this Engine does not say how many replicas it has")
 	}
 	have, _ := rs.env.Routes.Load().Named(q.Name)
@@ -75,7 +75,7 @@ func (rs *Set) AwaitReplicas(ctx context.Context, ds []model.Declaration) error 
 			if r == nil || r.Log.IsLocal() {
 				continue
 			}
-			if err := rs.placer.AwaitHosts(rs.env.Guard.Shield(ctx), r.Log.Number(), want); err != nil {
+			if err := rs.Node.AwaitHosts(rs.env.Guard.Shield(ctx), r.Log.Number(), want); err != nil {
 				return backend.UnknownOutcome(errtext.Errorf(
 					"queue %q is declared, and waits for its %d replicas, which needs as many running nodes and no pause of moves: %w",
 					q.Name, want, err))

@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/logapi"
@@ -25,7 +26,7 @@ import (
 type Set struct {
 	env          *replica.Env // fixed, as are all above follower
 	engine       logapi.Engine
-	placer       logapi.Placer // engine, if it implements that interface; nil otherwise
+	Node         direct.ClusterNode // nil in a single process
 	Mode         Mode
 	SeparateLogs bool   // the engine is ShardPerQueue, so no queue is in the first replica
 	rerouted     func() // called when the broker routes by another topology
@@ -34,7 +35,7 @@ type Set struct {
 	// First is the replica with replica.MetadataNumber, which has the topology.
 	First    *replica.Replica
 	done     chan struct{}   // closed when run has returned
-	follower logapi.Follower // the log of First if other nodes have it too, else nil; set by Start
+	follower direct.GroupLog // the log of First if other nodes have it too, else nil; set by Start
 
 	LateMessages    LateMessages
 	queues          replicaMap // with SeparateLogs; each publish reads it
@@ -64,7 +65,7 @@ func New(env *replica.Env, e logapi.Engine, rerouted func()) *Set {
 		numbers: make(map[uint64]*replica.Replica), done: make(chan struct{}),
 		moved: make(chan struct{}), signal: make(chan struct{}, 1),
 	}
-	rs.placer, _ = e.(logapi.Placer)
+	rs.Node = direct.NodeOf(e)
 	rs.locals.set = rs
 	rs.LateMessages.set = rs
 	rs.LateMessages.opened = env.Clock.Own()
@@ -98,12 +99,10 @@ func (rs *Set) Start(ctx context.Context) (err error) {
 			rs.Mode.stop()
 		}
 	}()
-	log, err := rs.engine.Open(ctx, replica.MetadataNumber, rs.First)
-	if err != nil {
+	if err := rs.openLog(ctx, rs.First); err != nil {
 		return err
 	}
-	rs.First.Opened(log)
-	rs.follower, _ = log.(logapi.Follower)
+	rs.follower = rs.First.Log.Group
 	rs.Mode.start()
 	if err := rs.Mode.awaitServing(ctx, rs.First); err != nil {
 		return err
@@ -120,6 +119,19 @@ func (rs *Set) Start(ctx context.Context) (err error) {
 	}
 	go rs.Expirer.Run(rs.Expirer.expire) // Close stops it and waits
 	go rs.run()                          // Stop stops it and waits
+	return nil
+}
+
+// openLog recovers r, and connects it to its log.
+func (rs *Set) openLog(ctx context.Context, r *replica.Replica) error {
+	log, err := rs.engine.Open(ctx, r.Log.Number(), r)
+	if err != nil {
+		return err
+	}
+	if rs.Node != nil && direct.SharedOf(log).Group == nil {
+		return errors.Join(engine.Invalid("Options.Engine", "is a node, but has opened a %T, which is no Raft group", log), log.Close())
+	}
+	r.Opened(log)
 	return nil
 }
 
@@ -176,29 +188,24 @@ func (rs *Set) Stop() {
 	rs.closing.Wait()
 }
 
-// flushingLog is the log of package replicate, which closes in steps so that nodes can stop together.
-type flushingLog interface {
-	// Flush refuses further proposals, and waits for the accepted ones as Close does. The replica goes on voting.
-	Flush()
-	// AwaitOthers waits for a limited time while other nodes that are stopping need this one. All logs must be flushed.
-	AwaitOthers()
-}
-
 // Close closes all replicas, the first one last. A node closes none before it has committed its last commands in all of them, and the nodes
 // that stop with it have done the same.
 func (rs *Set) Close() error {
 	rs.Expirer.Stop()
 	all, why := rs.All(), rs.env.Closed()
 	end := func(r *replica.Replica) error { return r.Close(why) }
-	if first, ok := rs.First.Log.Engine().(flushingLog); ok && rs.Mode.AnyNode() {
+	if rs.Mode.AnyNode() {
 		_ = rs.closeEach(all, func(r *replica.Replica) error {
 			r.BeginClose(why)
-			if log, ok := r.Log.Engine().(interface{ Flush() }); ok {
-				log.Flush()
+			switch {
+			case r.Log.Group != nil:
+				r.Log.Group.Flush()
+			case r.Log.Owner != nil:
+				r.Log.Owner.Flush()
 			}
 			return nil
 		})
-		first.AwaitOthers()
+		rs.First.Log.Group.AwaitOthers()
 		end = (*replica.Replica).EndClose
 	}
 	err := rs.closeEach(all, end)

@@ -8,7 +8,6 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -19,21 +18,19 @@ const maxBusiest = 10
 func (m *clusterNode) AddStats(stats *backend.Stats, now model.Instant) {
 	node, first := m.node, m.set.First
 	c := backend.ClusterStats{Node: node.Node(), Leader: node.Leader(first.Log.Number())}
-	if monitor, ok := node.(logapi.Monitor); ok {
-		report := monitor.Report()
-		c.Members = report.Members
-		c.Problems = report.Problems
-		c.Voters = report.Voters
-		c.Elections = report.Elections
-		c.Replicas = report.Replicas
-		c.Moves = report.Moves
-		c.MovesPaused = report.MovesPaused
-		c.NeededBy = first.QueuesIn(report.NeededBy)
-	}
+	report := node.Report()
+	c.Members = report.Members
+	c.Problems = report.Problems
+	c.Voters = report.Voters
+	c.Elections = report.Elections
+	c.Replicas = report.Replicas
+	c.Moves = report.Moves
+	c.MovesPaused = report.MovesPaused
+	c.NeededBy = first.QueuesIn(report.NeededBy)
 	c.Nodes = first.Metadata.NodeStats(now)
 	loads := map[*replica.Replica]backend.QueueLoad{}
 	for _, r := range m.set.All() {
-		load, lag := m.progress(r)
+		load, lag := m.node.Progress(r.Log.Number())
 		loads[r] = backend.QueueLoad{Leader: m.leaderOf(r), Load: load, Lag: lag}
 		c.Lag += lag
 	}
@@ -62,10 +59,7 @@ func (m *clusterNode) AddStats(stats *backend.Stats, now model.Instant) {
 
 // namesOf returns what messages call some nodes.
 func (m *clusterNode) namesOf(nodes ...uint64) (all []string) {
-	var names engine.NodeNames
-	if monitor, ok := m.node.(logapi.Monitor); ok {
-		names = engine.NamesOf(monitor.Report().Members)
-	}
+	names := engine.NamesOf(m.node.Report().Members)
 	for _, node := range nodes {
 		all = append(all, names.Of(node))
 	}
@@ -184,12 +178,4 @@ func divide(queues []*machine.Queue, before, byQueue map[model.QueueID]queueTraf
 		}
 		byQueue[queues[i].Def.ID] = f
 	}
-}
-
-// progress calls logapi.Balancer.Progress. It returns zeros if the engine is no Balancer.
-func (m *clusterNode) progress(r *replica.Replica) (load float64, lag uint64) {
-	if balancer, ok := m.node.(logapi.Balancer); ok {
-		return balancer.Progress(r.Log.Number())
-	}
-	return 0, 0
 }

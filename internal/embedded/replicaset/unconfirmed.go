@@ -3,7 +3,6 @@ package replicaset
 import (
 	"bytes"
 	"context"
-	"iter"
 	"slices"
 	"time"
 
@@ -33,36 +32,19 @@ import (
 // waiverStart in place of the startID means that the data has no commands, and is the waiver of suspect.Probation for the next start.
 const waiverStart = 0
 
-// keepingLog is the log of package replicate. The last three methods concern the whole node.
-type keepingLog interface {
-	// Unconfirmed yields the commands that the log has given up when it closed.
-	Unconfirmed() iter.Seq[[]byte]
-	// Keep durably replaces the kept data, and with nil deletes it. Kept returns it.
-	Keep(data []byte) error
-	Kept() ([]byte, error)
-	// Hurry makes the logs that are closing stop waiting for a quorum that they lack.
-	Hurry()
-}
-
 // unconfirmed is what the groups of a closed broker could not commit.
 type unconfirmed struct {
 	decisions int   // acks, nacks and rejects
 	keepErr   error // why they are not in the directory
 }
 
-func (m *clusterNode) keeper() (log keepingLog, ok bool) {
-	log, ok = m.set.First.Log.Engine().(keepingLog)
-	return log, ok
-}
-
 // unconfirmedCommands yields the number of a group with each command that its closed log has given up.
 func (m *clusterNode) unconfirmedCommands(yield func(uint64, []byte) bool) {
 	for _, r := range m.set.All() {
-		log, ok := r.Log.Engine().(keepingLog)
-		if !ok {
+		if r.Log.Group == nil {
 			continue
 		}
-		for cmd := range log.Unconfirmed() {
+		for cmd := range r.Log.Group.Unconfirmed() {
 			if !yield(r.Log.Number(), cmd) {
 				return
 			}
@@ -73,11 +55,8 @@ func (m *clusterNode) unconfirmedCommands(yield func(uint64, []byte) bool) {
 // GaveUp reports whether the log of a queue, which is closed, has given up commands.
 func (rs *Set) GaveUp(id model.QueueID) bool {
 	r := rs.Of(id)
-	if r == nil {
-		return false
-	}
-	if log, ok := r.Log.Engine().(keepingLog); ok {
-		for range log.Unconfirmed() {
+	if r != nil && r.Log.Group != nil {
+		for range r.Log.Group.Unconfirmed() {
 			return true
 		}
 	}
@@ -95,9 +74,8 @@ func (m *clusterNode) keepUnconfirmed() {
 			m.unconfirmed.decisions++
 		}
 	}
-	log, ok := m.keeper()
+	log := m.set.First.Log.Group
 	switch {
-	case !ok:
 	case data != nil:
 		m.unconfirmed.keepErr = log.Keep(slices.Concat(wire.AppendUint64(nil, m.startID), data, m.clusterMark()))
 	case m.set.needsWaiver():
@@ -109,12 +87,12 @@ func (m *clusterNode) keepUnconfirmed() {
 // by a number, so in another cluster it could settle an unrelated delivery. The record is a command without an effect, so it is harmless if
 // it is resent with the others.
 func (m *clusterNode) clusterMark() []byte {
-	cluster, ok := m.set.engine.(interface{ ClusterID() uint64 })
-	if !ok || cluster.ClusterID() == 0 {
+	cluster := m.node.ClusterID()
+	if cluster == 0 {
 		return nil
 	}
 	const noQueue = 0
-	cmd := machine.Detach{Queue: noQueue, Consumer: model.ConsumerID(cluster.ClusterID())}.AppendTo(nil, 0)
+	cmd := machine.Detach{Queue: noQueue, Consumer: model.ConsumerID(cluster)}.AppendTo(nil, 0)
 	return wire.AppendBytes(wire.AppendUvarint(nil, m.set.First.Log.Number()), cmd)
 }
 
@@ -131,11 +109,7 @@ func (m *clusterNode) unconfirmedErr() error {
 }
 
 func (m *clusterNode) LimitClose(ctx context.Context) (stop func() (cutShort bool)) {
-	log, ok := m.keeper()
-	if !ok {
-		return m.leaderOnly.LimitClose(ctx)
-	}
-	stopWatching := context.AfterFunc(m.env.Guard.Shield(ctx), log.Hurry)
+	stopWatching := context.AfterFunc(m.env.Guard.Shield(ctx), m.set.First.Log.Group.Hurry)
 	return func() bool {
 		if stopWatching() {
 			return false
@@ -153,10 +127,7 @@ func (m *clusterNode) LimitClose(ctx context.Context) (stop func() (cutShort boo
 // The node does not know the cluster time yet. A new leader would take any command of the metadata group but a join as a sign that some
 // node has kept running, and the cluster time would then miss the downtime. So a join is the only such command that it may use.
 func (m *clusterNode) resendKept() {
-	log, ok := m.keeper()
-	if !ok {
-		return
-	}
+	log := m.set.First.Log.Group
 	data, err := log.Kept()
 	if err != nil {
 		m.env.Log.Error("the acks that this node has kept cannot be read, so their messages may be delivered again", "err", err)

@@ -92,11 +92,11 @@ func (r *remote) Open(ctx context.Context, logNumber uint64, m logapi.Machine) (
 	if logNumber != 1 {
 		return log, err
 	}
-	return remoteLog{log, r}, err
+	return remoteLog{enginetest.GroupLog{Log: log}, r}, err
 }
 
 type remoteLog struct {
-	logapi.Log
+	enginetest.GroupLog
 	r *remote
 }
 

@@ -12,7 +12,6 @@ const hooksFile = "internal/backend/hooks.go"
 
 var hooksElsewhere = []string{
 	"logcopy.LockDir", "logcopy.MarkOf", "logcopy.NoteOf", "logcopy.ClockNoteOf", "diskhealth.Attach",
-	"clock.JoinCluster", "jobhealth.JoinCluster", "diskhealth.OfNode",
 }
 
 // checkHooks keeps in one file the hooks: exported function variables that pass a value as any. The module replicate has those for its own

@@ -17,15 +17,16 @@ import (
 var optionalMethods = map[string]string{
 	"Patience": "() context.Context", "Frees": "() bool", "Moves": "() bool", "Early": "() bool", "Wakes": "() bool", "Seal": "([]byte) ",
 	"CanWait": "() bool", "Confirmed": "() bool", "Park": "() ", "AppendHead": "([]byte) []byte, []byte", "Refused": "([]byte) ",
+	"Yields": "() bool",
 }
 
 // needs is the optional methods of a kind of proposal, and why it needs these and no others.
 type needs struct{ methods, why string }
 
 var proposals = map[string]needs{
-	"embedded.publication":   {"Patience Early Moves Wakes Confirmed Park AppendHead Refused", "it adds data, and most publishers wait"},
+	"embedded.publication":   {"Patience Early Moves Wakes Confirmed Yields Park AppendHead Refused", "it adds data, and most callers wait"},
 	"embedded.autoBatch":     {"Patience Early Wakes", "publishes in a single process"},
-	"embedded.branch":        {"Patience Early Moves Confirmed Park AppendHead", "a publish to one of several logs; the last answer wakes"},
+	"embedded.branch":        {"Patience Early Moves Confirmed Yields Park AppendHead", "a publish to several logs; the last answer wakes"},
 	"replica.Waiter":         {"Patience Early", "a publish that has waited for room, which is too rare to be tuned"},
 	"proxy.receivedStream":   {"", "it goes only to a log in memory"},
 	"proxy.answeredProposal": {"", "it only stands in for a proposal that has ended"},
@@ -125,7 +126,7 @@ func checkProposals(files []*source, table map[string]needs) (found []string) {
 			all.add(s)
 		}
 		for name := range optionalMethods {
-			if s.path == "engine/engine.go" && !strings.Contains(s.text, "//   - "+name+"(") {
+			if s.path == "internal/logapi/log.go" && !strings.Contains(s.text, "//   - "+name+"(") {
 				found = append(found, "the comment of logapi.Proposal does not explain "+name)
 			}
 		}

@@ -10,5 +10,6 @@
 //   - call.go: proposals that check the calls of Done
 //   - machine.go: the recording state machine
 //   - memory.go, fault.go: the reference engine, and the faults that can be injected into it
+//   - defaults.go: the bases of test doubles for the interfaces of package direct
 //   - features.go: checks through a broker that the features of queues survive a restart or a change of leader
 package enginetest

@@ -48,6 +48,8 @@ type Body struct {
 // them, and the bodies that commands told it to keep. Its answer to a command is the command's
 // ordinal and the hash after it. Its methods may be called while an engine applies commands.
 type Machine struct {
+	noQueues
+
 	busy      atomic.Int32 // calls by the engine that are running
 	forbidden atomic.Bool  // the engine may make no more calls
 

@@ -51,6 +51,9 @@ func Memory(d *Disk) *MemoryEngine {
 // Placement implements logapi.Engine.
 func (e *MemoryEngine) Placement() logapi.Placement { return logapi.OneShard }
 
+// Base implements logapi.Engine.
+func (e *MemoryEngine) Base() logapi.Engine { return e }
+
 // Open implements logapi.Engine.
 func (e *MemoryEngine) Open(ctx context.Context, replica uint64, m logapi.Machine) (logapi.Log, error) {
 	e.mu.Lock()

@@ -7,18 +7,18 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/logapi"
+	"github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/storage"
 )
 
 // Resizer is node 1 of a fake cluster. Its log is in memory. It has the voters 1 to 3, of which 3 is down, and the spare 4. Node N has the
 // address nodeN:7000. A removal lasts until the test ends it.
 type Resizer struct {
-	bourse.Engine
+	*enginetest.Member
 
 	mu     sync.Mutex
 	report logapi.Report
@@ -30,7 +30,7 @@ func New(t testing.TB) *Resizer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &Resizer{Engine: e, report: logapi.Report{Voters: 3}}
+	r := &Resizer{Member: enginetest.NewMember(e), report: logapi.Report{Voters: 3}}
 	for node := uint64(1); node <= 4; node++ {
 		r.report.Members = append(r.report.Members,
 			engine.MemberStats{Node: node, Address: fmt.Sprintf("node%d:7000", node), State: engine.MemberUp, Role: engine.RoleVoter})
@@ -40,16 +40,7 @@ func New(t testing.TB) *Resizer {
 	return r
 }
 
-func (*Resizer) Node() uint64                          { return 1 }
-func (*Resizer) Upgraded() bool                        { return true }
-func (*Resizer) Share()                                {}
-func (*Resizer) Leader(uint64) uint64                  { return 1 }
-func (*Resizer) Lease() time.Duration                  { return time.Hour }
-func (*Resizer) Slept() time.Duration                  { return 0 }
-func (*Resizer) Groups() int                           { return 1 }
-func (*Resizer) OnRemoval(func(context.Context) error) {}
-
-// Report implements logapi.Monitor.
+// Report implements direct.ClusterNode.
 func (r *Resizer) Report() logapi.Report {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -63,7 +54,7 @@ func (r *Resizer) Remove(_ context.Context, node uint64) error {
 	if node == 2 {
 		return fmt.Errorf("%w: node 3 is down", engine.ErrUnsafeChange)
 	}
-	if !r.Progress(node, "being removed: 0 of 2 Raft groups done") {
+	if !r.SetChange(node, "being removed: 0 of 2 Raft groups done") {
 		return engine.ErrNotFound
 	}
 	r.SetStage(node, engine.StageLeaving)
@@ -76,7 +67,7 @@ func (r *Resizer) CancelRemoval(_ context.Context, node uint64) error {
 	if slices.ContainsFunc(r.Report().Members, final) {
 		return engine.ErrRemovalFinal
 	}
-	if !r.Progress(node, "") {
+	if !r.SetChange(node, "") {
 		return engine.ErrNotFound
 	}
 	r.SetStage(node, "")
@@ -105,8 +96,8 @@ func (r *Resizer) SetVoters(_ context.Context, voters int) error {
 	return nil
 }
 
-// Progress sets the Change of a member, and reports whether there is one.
-func (r *Resizer) Progress(node uint64, change string) bool {
+// SetChange sets the Change of a member, and reports whether there is one.
+func (r *Resizer) SetChange(node uint64, change string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	i := slices.IndexFunc(r.report.Members, func(m engine.MemberStats) bool { return m.Node == node })

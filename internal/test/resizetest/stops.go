@@ -21,7 +21,7 @@ func NewStopper(r *Resizer) *Stopper {
 	return &Stopper{Resizer: r, Answers: make(chan error, 1), Waiting: make(chan struct{}, 1)}
 }
 
-// ReserveStop implements logapi.StopReserver.
+// ReserveStop implements direct.ClusterNode.
 func (s *Stopper) ReserveStop(ctx context.Context, opts engine.StopOptions) (engine.StopReservation, error) {
 	notYet := fmt.Errorf("%w: node 2 has reserved a stop", engine.ErrNotSafeToStop)
 	if len(s.Answers) == 0 {

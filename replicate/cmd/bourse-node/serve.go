@@ -8,7 +8,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/cli"
-	"github.com/boursemq/bourse/internal/diskhealth"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/replicate"
 )
 
@@ -56,7 +56,7 @@ func serve(c cli.Call) error {
 		opts.Engine = node
 		s.Facts = [][2]string{{"node", node.Name()}}
 		s.Ended = node.Removed()
-		s.Failure = diskhealth.OfNode(node).Failure
+		s.Failure = direct.PartsOf(node).Disk.Failure
 		s.SetDefinitions = node.SetDefinitions
 		s.BeforeStop = func() error {
 			defer node.HandOver() // so that other nodes which stop wait for this one, whose AMQP clients settle before Shutdown begins

@@ -239,6 +239,8 @@ func (l *InLog) Len() int {
 	return l.commands
 }
 
+var _ logapi.Weighed = (*logApplying)(nil)
+
 // Memory implements logapi.Weighed.
 func (l *InLog) Memory() int64 {
 	const blockBytes = 96 // in the table, and in the list of the last snapshot

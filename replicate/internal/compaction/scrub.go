@@ -45,11 +45,7 @@ type scrubbedGroup struct {
 }
 
 func (c *Compactor) scrubGroup(ctx context.Context, g *Policy) error {
-	scrubbed := scrubbedGroup{id: g.groupID}
-	if m, ok := g.replica.Machine().(interface{ Redactor() storage.Redactor }); ok {
-		scrubbed.redactor = m.Redactor()
-	}
-	c.scrubbed.Store(&scrubbed)
+	c.scrubbed.Store(&scrubbedGroup{id: g.groupID, redactor: g.replica.Machine().Redactor()})
 	defer c.scrubbed.Store(nil)
 	return g.scrub(ctx)
 }

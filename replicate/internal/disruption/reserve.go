@@ -18,7 +18,7 @@ const call = "Broker.ReserveStop"
 // errUndecided means that an attempt has failed for a passing reason, such as an election.
 var errUndecided = errors.New("the voters have not answered yet")
 
-// Reserve does what logapi.StopReserver describes.
+// Reserve does what direct.ClusterNode describes.
 func (g *Guard) Reserve(ctx context.Context, opts engine.StopOptions) (engine.StopReservation, error) {
 	if !g.env.Joins {
 		return engine.StopReservation{}, engine.Invalid(call, "needs Config.Join; with fixed members, wait for the probe safe-to-stop "+

@@ -248,7 +248,7 @@ func (n *Negotiator) withMembers(do func(others []memberFeatures)) {
 	do(others)
 }
 
-// Agree does what logapi.Upgrader describes: it takes the steps that are possible now, and returns the features that may be started.
+// Agree does what direct.ClusterNode describes: it takes the steps that are possible now, and returns the features that may be started.
 func (n *Negotiator) Agree() (agreed []engine.Feature) {
 	n.withMembers(func(others []memberFeatures) {
 		held := n.holders(others) != nil
@@ -297,7 +297,7 @@ func (n *Negotiator) noteNamedNodes() {
 	})
 }
 
-// Found does what logapi.Upgrader describes: it requires the features of a new cluster, without the members that have not started. It
+// Found does what direct.ClusterNode describes: it requires the features of a new cluster, without the members that have not started. It
 // ignores a hold: a new cluster has no release to go back to, and without any feature it could not even serve a client.
 func (n *Negotiator) Found(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, foundTimeout)

@@ -9,7 +9,7 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/logapi"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
@@ -19,7 +19,7 @@ import (
 
 // failingSnapshots is a machine whose snapshots fail with an error that has several causes.
 type failingSnapshots struct {
-	logapi.Machine
+	direct.Replica
 	refuses bool // it fails before it writes
 }
 

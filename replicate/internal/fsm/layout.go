@@ -3,7 +3,6 @@ package fsm
 import (
 	"encoding/json"
 
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 )
@@ -14,18 +13,11 @@ func (r *Replica) changeLayout(payload []byte) (result uint64) {
 	if json.Unmarshal(payload[raftentry.HeaderBytes:], &change) != nil {
 		return resultStale
 	}
-	next := r.position.layout.After(change, func() []logapi.Need { return needsOf(r.machine) })
+	next := r.position.layout.After(change, r.machine.Needs)
 	if next == nil {
 		return resultStale
 	}
 	r.position.layout = next
 	r.layoutApplied(next)
 	return ResultApplied
-}
-
-func needsOf(m logapi.Machine) []logapi.Need {
-	if needer, ok := m.(logapi.Needer); ok {
-		return needer.Needs()
-	}
-	return nil
 }

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"slices"
 
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
@@ -68,10 +67,7 @@ func (s *memberState) founders(group uint64) map[uint64]string {
 
 // changeMembers applies an entry of the kind raftentry.KindTable. The machine must have applied all commands before that entry.
 func (r *Replica) changeMembers(payload []byte) (result uint64) {
-	var groups []uint64
-	if c, ok := r.machine.(logapi.Catalogue); ok {
-		groups = c.Shards()
-	}
+	groups := r.machine.Shards()
 	next := r.position.members.after(payload, groups)
 	if next == nil {
 		return resultStale

@@ -9,6 +9,7 @@ import (
 
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/bodystore"
@@ -59,7 +60,7 @@ type Replica struct {
 
 	// mu is held during every call of the machine and of Proposal.Done, so that these calls never overlap. See Lock.
 	mu       chansync.Mutex
-	machine  logapi.Machine
+	machine  direct.Replica
 	detached bool // the machine is not called any more
 	retired  bool // the node has given up the replica, so Dragonboat's remaining calls are ignored
 	position position
@@ -147,7 +148,7 @@ const (
 var _ sm.IConcurrentStateMachine = (*Replica)(nil)
 
 // New returns the state machine of a group. It keeps bodies in memory until SetBodies is called. observer may be nil.
-func New(groupID uint64, m logapi.Machine, observer Observer, env Env) *Replica {
+func New(groupID uint64, m direct.Replica, observer Observer, env Env) *Replica {
 	if observer == nil {
 		observer = unobserved{}
 	}

@@ -3,6 +3,7 @@ package fsm
 import (
 	"slices"
 
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/bodystore"
 	"github.com/boursemq/bourse/replicate/internal/layout"
@@ -20,7 +21,7 @@ func (r *Replica) Lock() { r.mu.Lock() }
 func (r *Replica) Unlock() { r.mu.Unlock() }
 
 // Machine returns the machine to which the replica applies commands.
-func (r *Replica) Machine() logapi.Machine { return r.machine }
+func (r *Replica) Machine() direct.Replica { return r.machine }
 
 // BodiesInLog returns the store of bodies if it keeps them in the Raft log. The second result is false if they are in memory.
 func (r *Replica) BodiesInLog() (*bodystore.InLog, bool) {
@@ -50,7 +51,7 @@ func (r *Replica) IsRestoring() bool { return r.restoring.Load() }
 func (r *Replica) MemberTable() *membership.Table { return r.table.Load() }
 
 // Needs returns what the queues ask of their groups, if this is the metadata group.
-func (r *Replica) Needs() []logapi.Need { return needsOf(r.machine) }
+func (r *Replica) Needs() []logapi.Need { return r.machine.Needs() }
 
 // Closed returns a channel that is closed when Dragonboat has closed the replica.
 func (r *Replica) Closed() <-chan struct{} { return *r.closed.Load() }

@@ -9,7 +9,7 @@ import (
 	"github.com/lni/dragonboat/v4/client"
 
 	"github.com/boursemq/bourse/internal/clock"
-	"github.com/boursemq/bourse/internal/logapi"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/compaction"
 	"github.com/boursemq/bourse/replicate/internal/fsm"
@@ -127,10 +127,7 @@ type Log struct {
 	stalled error
 }
 
-var (
-	_ logapi.Asker  = (*Log)(nil)
-	_ logapi.Pinner = (*Log)(nil)
-)
+var _ direct.GroupLog = (*Log)(nil)
 
 // logReader is the part of dragonboat.ReadonlyLogReader that a log uses. It must not ask for the snapshot: that takes a reference, which
 // keeps the snapshot's files for ever.
@@ -142,7 +139,7 @@ type logReader interface {
 // hint is what Dragonboat's listener last said about the leader.
 type hint struct{ term, leader uint64 }
 
-func newLog(groups *Registry, groupID uint64, m logapi.Machine) *Log {
+func newLog(groups *Registry, groupID uint64, m direct.Replica) *Log {
 	env := &groups.env
 	l := &Log{env: env, groups: groups, groupID: groupID, wake: make(chan struct{}, 1), ended: make(chan struct{})}
 	l.flushed = make(chan struct{})

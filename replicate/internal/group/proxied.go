@@ -16,11 +16,8 @@ import (
 // Proxied reports whether the log has no state of its own. It may have a replica that is still catching up.
 func (l *Log) Proxied() bool { return l.client.Active() }
 
-// Sharer returns the machine of the log. It is nil if the machine cannot be used through a proxy, which dropReplica and ProxyServer check.
-func (l *Log) Sharer() logapi.Sharer {
-	machine, _ := l.replica.Machine().(logapi.Sharer)
-	return machine
-}
+// Sharer returns the machine of the log.
+func (l *Log) Sharer() logapi.Sharer { return l.replica.Machine() }
 
 // RequestTakeover makes the node's own replica take over as soon as it has applied all that the log has seen.
 func (l *Log) RequestTakeover() {
@@ -177,7 +174,7 @@ func (r *Registry) ProxyClient(groupID uint64) *proxy.Client {
 // without proxies, a node that cannot read a message asks the leader for it.
 func (r *Registry) ProxyServer(groupID uint64) *proxy.Server {
 	l := r.Hosted(groupID)
-	if l == nil || l.Proxied() || l.Sharer() == nil || !l.started() || l.isFenced() {
+	if l == nil || l.Proxied() || !l.started() || l.isFenced() {
 		return nil
 	}
 	return l.server

@@ -20,7 +20,7 @@ func (l *Log) Read(ref logapi.Ref, _ int, dst []byte) ([]byte, error) {
 	return dst, nil
 }
 
-// Pin implements logapi.Pinner.
+// Pin implements direct.GroupLog.
 func (l *Log) Pin(f func()) (logapi.Pinned, error) {
 	r := l.replica
 	r.Lock()
@@ -48,7 +48,7 @@ func (p countedPin) Release() {
 // HasPins reports whether a backup reads from this node, on whichever node it runs.
 func (r *Registry) HasPins() bool { return r.pins.Load() > 0 }
 
-// CatchUp implements logapi.Follower. Without a majority it waits until ctx ends.
+// CatchUp implements direct.GroupLog. Without a majority it waits until ctx ends.
 func (l *Log) CatchUp(ctx context.Context) error {
 	l.hurry()
 	for {
@@ -88,7 +88,7 @@ func (l *Log) readIndex(ctx context.Context) error {
 	return l.env.Host.ReadIndex(ctx, l.groupID)
 }
 
-// Behind implements logapi.Follower. It is true from each change of the leader until the next CatchUp, because the replica may have missed
+// Behind implements direct.GroupLog. It is true from each change of the leader until the next CatchUp, because the replica may have missed
 // entries in between.
 func (l *Log) Behind() bool { return l.caughtUpAt.Load() != l.leaderChanges.Load()+1 }
 

@@ -20,6 +20,7 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
@@ -148,7 +149,7 @@ func NewRegistry(env Env) *Registry {
 }
 
 // Open opens the log of a group, as replicate.Node.Open describes.
-func (r *Registry) Open(ctx context.Context, groupID uint64, m logapi.Machine) (*Log, error) {
+func (r *Registry) Open(ctx context.Context, groupID uint64, m direct.Replica) (*Log, error) {
 	if err := cmp.Or(r.env.Disk.Failure(), ctx.Err()); err != nil {
 		return nil, err
 	}

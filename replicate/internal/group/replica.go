@@ -149,9 +149,6 @@ func (r *Registry) RemoveData(groupID, replica uint64) error {
 // dropReplica turns a log into a proxy. Its machine is emptied, and gets no more entries.
 func (l *Log) dropReplica() error {
 	r := l.replica
-	if l.Sharer() == nil {
-		return errors.New("it is stored on other nodes, and its machine is no logapi.Sharer")
-	}
 	r.Lock()
 	defer r.Unlock()
 	r.RetireLocked()

@@ -2,7 +2,6 @@ package group
 
 import (
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 )
 
@@ -35,8 +34,8 @@ func (l *Log) followRevival() {
 	l.mu.Unlock()
 	l.fail(sent, bourse.ErrUnknownOutcome)
 	l.fail(unsent, bourse.ErrNoQuorum)
-	if m, ok := l.replica.Machine().(logapi.Revivable); ok && begun && !l.replica.DetachedLocked() {
-		m.Superseded()
+	if begun && !l.replica.DetachedLocked() {
+		l.replica.Machine().Superseded()
 	}
 }
 

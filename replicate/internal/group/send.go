@@ -134,9 +134,6 @@ func finish(p logapi.Proposal, cmd []byte, a logapi.Answer) {
 	p.Done(a, nil)
 }
 
-// ShowsRefused is explained at logapi.Proposal.
-func (*Log) ShowsRefused() {}
-
 // finishFirstLocked removes the first batch in flight, which has been applied. It reports whether another batch is due.
 func (l *Log) finishFirstLocked() (more bool) {
 	b := l.inFlight[0]

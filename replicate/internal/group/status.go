@@ -3,7 +3,7 @@ package group
 import (
 	"fmt"
 
-	"github.com/boursemq/bourse/internal/logapi"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/replicate/internal/diskspace"
 	"github.com/boursemq/bourse/replicate/internal/fsm"
 )
@@ -17,7 +17,7 @@ func (l *Log) ID() uint64 { return l.groupID }
 func (l *Log) Replica() *fsm.Replica { return l.replica }
 
 // Machine returns the machine with which the log was opened.
-func (l *Log) Machine() logapi.Machine { return l.replica.Machine() }
+func (l *Log) Machine() direct.Replica { return l.replica.Machine() }
 
 // AppliedIndex returns the last Raft entry that the replica has applied.
 func (l *Log) AppliedIndex() uint64 { return l.replica.AppliedIndex() }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/diskhealth"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/group"
 )
 
@@ -168,11 +167,7 @@ func (c *catchUpCheck) measure(logs []Group) {
 
 // unopened counts the groups that the metadata group has, and that have no log here.
 func (h *Monitor) unopened(first Group) (missing int) {
-	metadata, ok := first.Machine().(logapi.Catalogue)
-	if !ok {
-		return 0
-	}
-	for _, groupID := range metadata.Shards() {
+	for _, groupID := range first.Machine().Shards() {
 		if !h.env.IsOpen(groupID) {
 			missing++
 		}

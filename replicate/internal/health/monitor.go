@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/jobhealth"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/replicate/internal/peers"
@@ -79,7 +79,7 @@ type Identity interface {
 // Group is a Raft group of which the node has a replica. group.Log implements it, and describes the methods.
 type Group interface {
 	ID() uint64
-	Machine() logapi.Machine
+	Machine() direct.Replica
 	Proxied() bool
 	StoredRange() (before, last uint64)
 	AppliedIndex() uint64

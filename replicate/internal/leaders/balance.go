@@ -136,9 +136,7 @@ func (b *Balancer) nextToTake() (*group.Log, uint64) {
 	logs := slices.DeleteFunc(b.env.Groups.AllHosted(), func(l *group.Log) bool { return l.Proxied() || b.env.Cluster.Stalled(l.ID()) })
 	var sets [][]uint64
 	if len(logs) > 0 && logs[0].ID() == 1 {
-		if metadata, ok := logs[0].Machine().(antiAffinity); ok {
-			sets = metadata.Apart()
-		}
+		sets = logs[0].Machine().Apart()
 	}
 	for views := b.survey(logs); !b.env.Groups.IsLeaving(); {
 		groupID := choose(b.env.NodeID, views, sets...)
@@ -153,7 +151,3 @@ func (b *Balancer) nextToTake() (*group.Log, uint64) {
 	}
 	return nil, 0
 }
-
-// antiAffinity is an optional interface of the metadata group's machine. Apart returns sets of groups that different nodes should lead: the
-// Raft groups of each queue with Shards.
-type antiAffinity interface{ Apart() [][]uint64 }

@@ -12,9 +12,6 @@ import (
 // leaselessRounds is for how many rounds a node keeps its groups while only others have a lease. Nodes do not join at the same moment.
 const leaselessRounds = 3
 
-// leaseHolder is an optional interface of the metadata group's machine. Joining reports whether the broker has no lease.
-type leaseHolder interface{ Joining() bool }
-
 // leaseState is what the balancer knows of the lease of its node's broker.
 type leaseState struct {
 	held    atomic.Bool
@@ -31,12 +28,8 @@ func (b *Balancer) followLease() {
 	if first == nil {
 		return
 	}
-	broker, ok := first.Machine().(leaseHolder)
-	if !ok {
-		return
-	}
 	s := &b.lease
-	s.lacking = broker.Joining()
+	s.lacking = first.Machine().Joining()
 	if s.lacking && first.OthersHaveLeases() {
 		s.rounds++
 	} else {

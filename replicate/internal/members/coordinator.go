@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/fencing"
@@ -168,8 +167,8 @@ func (c *Coordinator) reconcile(ctx context.Context, seen membership.Statuses) (
 	groups := []uint64{}
 	if table.Replicas != 0 {
 		c.env.Planner.Plan(ctx, table, seen, c.timeouts)
-	} else if metadata, ok := first.Machine().(logapi.Catalogue); ok {
-		groups = metadata.Shards()
+	} else {
+		groups = first.Machine().Shards()
 	}
 	left := c.alignGroups(ctx, table, groups, seen, true)
 	// A member stays in the metadata group until it has left all other groups, because only the metadata group tells it which groups exist.

@@ -30,9 +30,7 @@ func (c *Coordinator) describeHolds(table *membership.Table, node uint64, seen m
 // queues returns the machine of the metadata group, or a stand-in that knows no queue.
 func (c *Coordinator) queues() logapi.QueueLister {
 	if first := c.env.Groups.Hosted(1); first != nil {
-		if lister, ok := first.Machine().(logapi.QueueLister); ok {
-			return lister
-		}
+		return first.Machine()
 	}
 	return noQueues{}
 }

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/logapi"
 )
 
 // knowsNewcomers reports whether all members keep membership.Member.Newcomer. It also asks the metadata group, with which the caller has
@@ -17,6 +16,5 @@ func (t *Tables) knowsNewcomers() bool {
 	if first == nil {
 		return false
 	}
-	metadata, ok := first.Machine().(logapi.Featured)
-	return ok && slices.Contains(metadata.Features(), engine.FeatureNamedNodes)
+	return slices.Contains(first.Machine().Features(), engine.FeatureNamedNodes)
 }

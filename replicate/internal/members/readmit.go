@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/transport"
@@ -59,9 +58,7 @@ func (a *Admitter) Admit(ctx context.Context, other *datadir.Owner) error {
 	if err := a.replaceReplica(ctx, 1, other); err != nil {
 		return err
 	}
-	if c, ok := first.Machine().(logapi.Catalogue); ok {
-		other.Joined = c.Shards()
-	}
+	other.Joined = first.Machine().Shards()
 	for _, l := range a.env.Groups.AllHosted() {
 		other.Joined = append(other.Joined, l.ID())
 	}

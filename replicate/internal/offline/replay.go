@@ -14,6 +14,7 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/wire"
@@ -44,6 +45,8 @@ type groupCopy struct {
 
 // replayed is a logapi.Machine that only keeps its state.
 type replayed struct {
+	direct.Replica // nil, since a replay calls only the methods below
+
 	m   *machine.Machine
 	out []machine.Effect
 }
@@ -74,6 +77,12 @@ func (r *replayed) Restore(bodies logapi.Bodies, from io.Reader) error {
 	}
 	return err
 }
+
+// Shards implements direct.Replica.
+func (*replayed) Shards() []uint64 { return nil }
+
+// Needs implements direct.Replica.
+func (*replayed) Needs() []logapi.Need { return nil }
 
 // Lead implements logapi.Machine.
 func (*replayed) Lead(bool) {}

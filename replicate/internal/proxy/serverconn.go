@@ -155,9 +155,7 @@ func (c *serverConn) sendAnswer(ctx context.Context, m message, commands uint64,
 // answerPinned answers a query that the node can still answer after its replica has moved away, which is one of a backup.
 func (c *serverConn) answerPinned(ctx context.Context, groupID uint64, query []byte) ([]byte, error) {
 	if client := c.env.Client(groupID); client != nil {
-		if keeper, ok := client.log.Sharer().(logapi.PinKeeper); ok {
-			return keeper.AnswerPinned(ctx, query)
-		}
+		return client.log.Sharer().AnswerPinned(ctx, query)
 	}
 	return nil, logapi.ErrMoved
 }

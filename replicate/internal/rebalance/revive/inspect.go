@@ -11,7 +11,6 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
@@ -54,17 +53,13 @@ func (r *Reviver) inspect(groupID uint64) (t testimony, _ error) {
 		t.OldStore = t.Replica != 0
 		return t, nil
 	}
-	machine, ok := l.Machine().(logapi.Revivable)
-	if !ok {
-		return t, errors.New("its machine is no logapi.Revivable")
-	}
 	if l.IsRestoring() {
 		return t, errors.New("it is still restoring a snapshot")
 	}
 	l.Replica().Lock()
 	applied := l.AppliedIndex()
 	t.Applied = l.Replica().CommandsLocked()
-	t.Contents = machine.Contents()
+	t.Contents = l.Machine().Contents()
 	l.Replica().Unlock()
 	s, err := summarize(store, raftio.GetNodeInfo(groupID, t.Replica), applied)
 	t.Seen = max(t.Seen, t.Applied)

@@ -27,7 +27,7 @@ type plan struct {
 	survivor layout.Slot
 }
 
-// Plan implements logapi.Reviver.PlanRevival.
+// Plan implements direct.ClusterNode.PlanRevival.
 func (r *Reviver) Plan(ctx context.Context, groupID uint64) (engine.GroupRevival, error) {
 	if err := r.catchUp(ctx); err != nil {
 		return engine.GroupRevival{}, err

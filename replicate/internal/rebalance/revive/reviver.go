@@ -62,7 +62,7 @@ func New(env Env) *Reviver {
 	return &Reviver{env: env, lease: lease{start: time.Now(), slept: env.Slept}}
 }
 
-// Revive implements logapi.Reviver.
+// Revive implements direct.ClusterNode.
 func (r *Reviver) Revive(ctx context.Context, plans map[uint64]string) error {
 	if err := r.decide(ctx, plans); err != nil {
 		return err

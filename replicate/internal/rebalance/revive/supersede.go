@@ -17,7 +17,6 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/group"
 	"github.com/boursemq/bourse/replicate/internal/layout"
@@ -82,8 +81,7 @@ const placeholderAddress = "revival:1"
 // the new one. That is added as a non-voting replica first, since every replica that has joined a group starts as one.
 func (r *Reviver) continueLog(l *group.Log, g *layout.Group, old raftio.NodeInfo, replica uint64) error {
 	store := r.env.Host.LogStore()
-	machine, ok := l.Machine().(logapi.Revivable)
-	if !ok || store == nil {
+	if store == nil {
 		return errors.New("this replica cannot be revived") // the plan has checked that
 	}
 	s, err := summarize(store, old, 0)
@@ -108,7 +106,7 @@ func (r *Reviver) continueLog(l *group.Log, g *layout.Group, old raftio.NodeInfo
 	change(pb.AddNonVoting, replica, address)
 	change(pb.AddNode, replica, address)
 	change(pb.RemoveNode, g.Placeholder(), "")
-	add(pb.Entry{Key: 1, ClientID: 1, Cmd: raftentry.Revival(machine.AppendRevival(nil))}) // Dragonboat skips an entry without a client
+	add(pb.Entry{Key: 1, ClientID: 1, Cmd: raftentry.Revival(l.Machine().AppendRevival(nil))}) // Dragonboat skips an entry without a client
 	c.Snapshot, err = linkSnapshot(s.snapshot, old, replica)
 	if err != nil {
 		return err

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/diskhealth"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/compaction"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
@@ -68,7 +68,7 @@ func testCorruptionWhileRunning(t *testing.T) {
 		l.ok(errors.Join(err, f.Close()))
 		_, err = partsOf(n).host.LogStore().Read(blocks[0], nil)
 		l.is(datadir.StoreError(err), replicate.ErrDamaged)
-		l.is(diskhealth.OfNode(n).Failure(), want)
+		l.is(direct.PartsOf(n).Disk.Failure(), want)
 		l.equal("true", datadir.Exists(partsOf(n).cfg.Dir, datadir.DamagedFile) == (want != nil))
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/replicate"
@@ -35,13 +36,13 @@ type lateReplay struct {
 
 func (n lateReplay) Open(ctx context.Context, group uint64, m logapi.Machine) (logapi.Log, error) {
 	if group == n.group {
-		m = lateMachine{Machine: m, from: n.from}
+		m = lateMachine{Replica: direct.ReplicaOf(m), from: n.from}
 	}
 	return n.member.Open(ctx, group, m)
 }
 
 type lateMachine struct {
-	logapi.Machine
+	direct.Replica
 	from time.Time
 }
 
@@ -49,13 +50,13 @@ func (m lateMachine) Apply(bodies logapi.Bodies, entries []logapi.Entry) {
 	if wait := time.Until(m.from); wait > 0 {
 		<-time.After(wait)
 	}
-	m.Machine.Apply(bodies, entries)
+	m.Replica.Apply(bodies, entries)
 }
 
 func groupOfQueue(t *testing.T, n *replicate.Node, queue string) uint64 {
 	metadata := partsOf(n).groups.Find(1).Machine()
-	for _, group := range metadata.(logapi.Catalogue).Shards() {
-		if slices.Contains(metadata.(logapi.QueueLister).QueuesIn([]uint64{group}), queue) {
+	for _, group := range metadata.Shards() {
+		if slices.Contains(metadata.QueuesIn([]uint64{group}), queue) {
 			return group
 		}
 	}

@@ -40,6 +40,8 @@ type asEngine struct {
 
 func (e *asEngine) Placement() logapi.Placement { return e.nodes[0].Placement() }
 
+func (e *asEngine) Base() logapi.Engine { return e }
+
 func (e *asEngine) Open(ctx context.Context, groupID uint64, m logapi.Machine) (logapi.Log, error) {
 	var logs []logapi.Log
 	for i, n := range e.nodes {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/test/inspect"
@@ -57,7 +58,7 @@ type mirroredMetadata struct {
 
 func (e mirroredMetadata) Open(ctx context.Context, groupID uint64, m logapi.Machine) (logapi.Log, error) {
 	if groupID == 1 {
-		m = mirrored{m, e.to}
+		m = mirrored{direct.ReplicaOf(m), e.to}
 	}
 	return e.interceptedNode.Open(ctx, groupID, m)
 }
@@ -70,7 +71,7 @@ func (b *drafted) metadata(c *callers, i int, look func(replica reflect.Value)) 
 	defer l.Replica().Unlock()
 	m := l.Machine()
 	if outer, ok := m.(mirrored); ok {
-		m = outer.Machine
+		m = outer.Replica
 	}
 	look(reflect.ValueOf(m).Elem())
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/test/inspect"
@@ -24,19 +25,19 @@ type mirror struct {
 }
 
 type mirrored struct {
-	logapi.Machine
+	direct.Replica
 	to *mirror
 }
 
 func (e *mirror) Open(ctx context.Context, groupID uint64, m logapi.Machine) (logapi.Log, error) {
 	if groupID == 3 {
-		m = mirrored{m, e}
+		m = mirrored{direct.ReplicaOf(m), e}
 	}
 	return e.member.Open(ctx, groupID, m)
 }
 
 func (m mirrored) Apply(bodies logapi.Bodies, entries []logapi.Entry) {
-	m.Machine.Apply(bodies, entries)
+	m.Replica.Apply(bodies, entries)
 	m.to.mu.Lock()
 	defer m.to.mu.Unlock()
 	for _, e := range entries {

@@ -18,7 +18,7 @@ import (
 // the local engine passes, with all leaders moved to another node between its steps. After each step, the snapshots of a group's three
 // machines must be equal byte for byte. One node then restarts from its snapshots and logs, and must agree too.
 
-// member is Node under another name. A field named Node would hide the method, and the broker would follow the rules of earlier releases.
+// member is Node under another name. A field named Node would hide the method, which these tests call.
 type member = replicate.Node
 
 // inspectedEngine is an engine whose machines can be looked at.

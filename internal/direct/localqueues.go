@@ -1,5 +1,3 @@
-// Package direct is what a node of a cluster offers its broker outside Raft: a way to the local queues of other nodes. A local queue is an
-// exclusive queue that lives in the memory of its node, the owner. This is not part of package engine, since users have no need for it.
 package direct
 
 import (
@@ -9,13 +7,8 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Node is the part of a node that serves Config.FastTransient of package replicate.
-type Node struct {
-	FastTransient bool
-	Link          Link // a node without FastTransient has one too, since other nodes may have local queues
-}
-
-// Link carries commands between the nodes and the logs of local queues. Its methods may be called concurrently.
+// Link carries commands between the nodes and the logs of local queues, outside Raft. A local queue is an exclusive queue that lives in
+// the memory of its node, the owner. The methods may be called concurrently.
 type Link interface {
 	// Serve lets other nodes use a log of this node, until stop is called.
 	Serve(number uint64, s Served) (stop func())
@@ -68,20 +61,4 @@ type Owner interface {
 	Budget() int64
 	// AddMemory records a change of the bytes that do. It does not block.
 	AddMemory(change int64)
-}
-
-// Handle lets Of find the Node of the engine that embeds it.
-type Handle struct{ node Node }
-
-// NewHandle returns the handle for n.
-func NewHandle(n Node) Handle { return Handle{node: n} }
-
-func (h *Handle) directNode() Node { return h.node }
-
-// Of returns the Node of e, or the zero value if e has none.
-func Of(e logapi.Engine) Node {
-	if h, ok := e.(interface{ directNode() Node }); ok {
-		return h.directNode()
-	}
-	return Node{}
 }
