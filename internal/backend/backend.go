@@ -79,8 +79,8 @@ type Follower interface {
 // ErrUnreadableTopology is in the error of Topology if the server runs a later release, and uses what this one does not know.
 var ErrUnreadableTopology = errors.New("this client cannot read the server's declarations; upgrade it")
 
-// LatestTopology waits briefly for the current topology, and otherwise returns the last known one, which may be empty. It is for the
-// exported methods that have no error to return, and for refreshing a cache.
+// LatestTopology waits briefly for the current topology, and otherwise returns the last known one, which may be empty. It is for
+// callers that have no error to return, and for refreshing a cache.
 func LatestTopology(b Backend, log *slog.Logger) *topology.Topology {
 	ctx, cancel := b.Briefly(context.Background())
 	defer cancel()

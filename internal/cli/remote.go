@@ -24,8 +24,7 @@ var (
 	// dirWait is how long a command waits for a locked directory to become free or for its owner to answer. Both are briefly impossible
 	// while the owner changes.
 	dirWait = time.Second
-	// reconnectWait is how long a command tolerates a lost connection. It is less than the five seconds after which Broker.Stats and
-	// similar calls give up and return nothing.
+	// reconnectWait is how long a command tolerates a lost connection.
 	reconnectWait = 3 * time.Second
 )
 

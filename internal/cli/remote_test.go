@@ -267,7 +267,6 @@ func TestOwnerExitsDuringMaintenance(t *testing.T) {
 	require.Empty(t, files(t, to))
 }
 
-// Without an answer from the server, Broker.Stats returns zero values and no error.
 func TestNoAnswerIsNoEmptyBroker(t *testing.T) {
 	p := sharing(t, filled(t))
 	b, err := remote.Dial(ctx, "unix:"+p.dir, remote.Options{})

@@ -56,7 +56,7 @@ var goWays = []goWay{
 		}
 		return errors.Join(errs...)
 	}),
-	reads("Broker.Find Broker.Peek call.peek", "body header parked", func(w *world, b *bourse.Broker) error {
+	reads("Broker.Peek call.peek", "body header parked", func(w *world, b *bourse.Broker) error {
 		disguised := w.locate("payroll", "ready")
 		disguised.Queue = "open"
 		return errors.Join(errOf(inspect.Find(w.ctx, b, "payroll", "ready")), errOf(inspect.Find(w.ctx, b, bourse.ParkingQueue, "dead")),
@@ -80,7 +80,7 @@ var goWays = []goWay{
 	reads("Broker.Job Broker.Jobs call.searchJobs", "body result error journal parked delayed", func(w *world, b *bourse.Broker) error {
 		return errors.Join(errOf(b.Job(w.ctx, "payroll", "done")), errOf(b.Job(w.ctx, "", "dead")), errOf(b.Jobs(w.ctx, bourse.JobQuery{})))
 	}),
-	reads("Broker.Finished call.finished", "result error", func(w *world, b *bourse.Broker) error {
+	reads("call.finished", "result error", func(w *world, b *bourse.Broker) error {
 		return errOf(finished.List(w.ctx, b, "payroll", finished.Options{}))
 	}),
 	reads("Broker.Status call.track", "result error progress journal signal", func(w *world, b *bourse.Broker) error {
@@ -126,11 +126,11 @@ var goWays = []goWay{
 		return b.Backup(w.ctx, io.Discard)
 	}),
 
-	reads("Broker.Stats Broker.StatsContext call.stats", "group error", func(w *world, b *bourse.Broker) error {
+	reads("Broker.StatsContext call.stats", "group error", func(w *world, b *bourse.Broker) error {
 		awaitProblems()
 		return errOf(b.StatsContext(w.ctx))
 	}),
-	reads("Broker.QueueStats Broker.QueueStatsContext call.queueStats", "group", func(w *world, b *bourse.Broker) error {
+	reads("Broker.QueueStatsContext call.queueStats", "group", func(w *world, b *bourse.Broker) error {
 		awaitProblems()
 		return errors.Join(errOf(b.QueueStatsContext(w.ctx, "payroll")), errOf(b.QueueStatsContext(w.ctx, bourse.ParkingQueue)))
 	}),
@@ -173,9 +173,9 @@ var goWays = []goWay{
 			errOf(b.Get(w.ctx, "open")), errOf(flow.Steps(w.ctx, b, "running", flow.StepOptions{})))
 	}),
 
-	reads("Broker.Declarations Broker.DeclarationsContext call.topology", scheduleMarks+" routed-schedule",
+	reads("Broker.DeclarationsContext call.topology", scheduleMarks+" routed-schedule",
 		func(w *world, b *bourse.Broker) error { return errOf(b.DeclarationsContext(w.ctx)) }),
-	reads("Broker.Check Broker.CheckContext call.check", scheduleMarks, func(w *world, b *bourse.Broker) error {
+	reads("Broker.CheckContext call.check", scheduleMarks, func(w *world, b *bourse.Broker) error {
 		return b.CheckContext(w.ctx, guessed)
 	}),
 	changes("Broker.Declare call.declare", scheduleMarks, func(w *world, b *bourse.Broker) error { return b.Declare(w.ctx, guessed) }),
@@ -250,10 +250,10 @@ func (w *world) copyOf(b *bourse.Broker, name string) bourse.Schedule {
 
 // goWithoutContent lists what returns nothing of a stored message. It may return what the caller has sent, or what a way above has read.
 var goWithoutContent = map[string]string{
-	"Broker.": `Abort AbortMessage Activity AwaitRoom Cancel CancelRemoval Clock Close Compact Consumers DeadLetterQueues
-		DeadLetterQueuesContext Delete DeleteIf Disconnect Enqueue EraseHistory EraseJob Exchange ExchangeContext GroupStats Inbox
+	"Broker.": `Abort AbortMessage AwaitRoom Cancel CancelRemoval Clock Close Compact
+		DeadLetterQueuesContext Delete DeleteIf Disconnect Enqueue EraseHistory EraseJob ExchangeContext GroupStats
 		InboxContext Mark Pause PauseGroup PauseMoves PauseSchedule PlanRevival Promote PublishAsync PublishAtomic PublishBatch Purge
-		Queue QueueContext Rebalance RemoveNode Reschedule ReserveStop Resume ResumeGroup ResumeSchedule Revive SetGroupLimits
+		QueueContext Rebalance RemoveNode Reschedule ReserveStop Resume ResumeGroup ResumeSchedule Revive SetGroupLimits
 		SetPriority SetVoters Shutdown SubmitBatch TryPublish`,
 	"Subscription.": `AckUpTo AckUpToContext Active All Cancel Close CloseContext Done Drain Err ID Next NextBatch SetPrefetch`,
 	"Delivery.": `Ack AckAndPublish AckContext AckSync Deadline Epoch Extend ExtendContext Kind LastAttempt Nack NackAfter

@@ -124,13 +124,13 @@ var callsAfterEarly = map[string]func(earlyCall) error{
 
 // callsWithoutEarly has the other methods, by the reason why they are not called.
 var callsWithoutEarly = map[string]string{
-	"they read no messages": `Declare Check CheckContext Declarations DeclarationsContext Queue QueueContext Exchange ExchangeContext
-		DeadLetterQueues DeadLetterQueuesContext Health Clock AwaitRoom Pause Resume PauseSchedule ResumeSchedule RunSchedule Compact
+	"they read no messages": `Declare CheckContext DeclarationsContext QueueContext ExchangeContext
+		DeadLetterQueuesContext Health Clock AwaitRoom Pause Resume PauseSchedule ResumeSchedule RunSchedule Compact
 		Disconnect RemoveNode CancelRemoval SetVoters Rebalance PauseMoves PlanRevival Revive ReserveStop`,
-	"they concern what is never confirmed early": `Inbox InboxContext Status Wait Finished LargestGroups ConfiguredGroups GroupStats
+	"they concern what is never confirmed early": `InboxContext Status Wait LargestGroups ConfiguredGroups GroupStats
 		PauseGroup ResumeGroup SetGroupLimits`,
-	"they concern deliveries, which follow a publish at any time": `Subscribe Work WorkQueues StartWork StartWorkQueues Consumers
-		ConsumersContext Activity ActivityContext EraseJob EraseHistory`,
+	"they concern deliveries, which follow a publish at any time": `Subscribe Work WorkQueues StartWork StartWorkQueues
+		ConsumersContext ActivityContext EraseJob EraseHistory`,
 	"other tests have them": `Publish PublishAsync TryPublish PublishBatch PublishAtomic Enqueue Submit SubmitBatch Shutdown Close`,
 }
 
