@@ -56,7 +56,7 @@
 // is empty, corrupt or stale does not vote. It rejoins automatically and copies all data from the other members, unless Config.NoRejoin is
 // set. With Config.Join, an empty directory is a new node.
 //
-// A directory created by the first release keeps using Dragonboat's Pebble store until Replace is called. Such a node holds all commands in
+// A directory whose log is in Dragonboat's Pebble store keeps using that store until Replace is called. Such a node holds all commands in
 // memory. If its newest file is corrupt, it silently loses the entries after the corruption and continues to vote.
 //
 // # Crash-only design

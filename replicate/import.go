@@ -38,7 +38,7 @@ var ErrNothingToImport = offline.ErrNothingToImport
 // nothing, also if the node has run since or dir is gone. So a program can call Import before each Start.
 //
 // Errors: a *bourse.InvalidError, also for a message that is too large for a cluster; ErrNothingToImport; ErrDirInUse if the single process
-// still runs; ErrForeignDir if cfg.Dir holds other data, or dir is not from a single process of this or an earlier release; ErrDiskFull;
+// still runs; ErrForeignDir if cfg.Dir holds other data, or dir is not from a single process, or from a newer release; ErrDiskFull;
 // ErrStorage, also for a corrupt dir; ctx.Err().
 func Import(ctx context.Context, cfg Config, dir string) error {
 	err := withTarget(cfg, func(to offline.Target) error { return offline.Import(ctx, to, dir) })
@@ -52,7 +52,7 @@ func Import(ctx context.Context, cfg Config, dir string) error {
 // nodes of the old one cannot join it with their data. Stop the origin of the backup first, or jobs run twice. Old nodes
 // that come back yield to the new cluster as soon as their Join addresses lead to it; with Config.RestoreID they never serve.
 //
-// Without cfg.Groups the new cluster has at least the Raft groups of the old one, or up to 32 if the archive is from an earlier release.
+// Without cfg.Groups the new cluster has at least the Raft groups of the old one, or up to 32 if the archive does not record them.
 //
 // Restore reads from to its end. It unpacks the archive inside cfg.Dir, so until it returns it needs room for the archive too.
 //

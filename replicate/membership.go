@@ -3,7 +3,6 @@ package replicate
 import (
 	"context"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/members"
 )
 
@@ -43,14 +42,6 @@ func (n *Node) LeaveOnStop(ctx context.Context) error {
 
 // CancelRemoval is for brokers. Programs use bourse.Broker.CancelRemoval.
 func (n *Node) CancelRemoval(ctx context.Context, node uint64) error {
-	if n.cluster.Table() != nil && !n.cluster.NamedNodes() {
-		refusal := &engine.FeatureError{Field: "Broker.CancelRemoval", Feature: engine.FeatureNamedNodes}
-		refusal.Members = n.features.Lacking(refusal.Feature)
-		for _, member := range refusal.Members {
-			refusal.Names = append(refusal.Names, n.cluster.Name(member))
-		}
-		return refusal
-	}
 	return n.unlessFailed(func() error { return n.coordinator.CancelRemoval(ctx, node) })
 }
 

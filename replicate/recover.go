@@ -35,7 +35,7 @@ func Check(ctx context.Context, dir string) (Recovery, error) {
 // It changes nothing. Corrupt and empty directories are reported and skipped; corruption that affects one Raft group costs only that
 // directory's copy of the group, from there on.
 //
-// It holds the state of the queues in memory, but no message bodies, except for directories of the first release. The bodies of a snapshot
+// It holds the state of the queues in memory, but no message bodies, except for directories with a Pebble store. The bodies of a snapshot
 // that a node had just received are copied to os.TempDir.
 //
 // The error matches ErrDirInUse if a node runs in a directory; ErrForeignDir if a directory is not a node's, if the directories are of

@@ -30,7 +30,7 @@ type RecoveryDir struct {
 	Path       string    // as it was given
 	Node       uint64    // 0 if unknown
 	Name       string    // as in engine.MemberStats, by the last member table of the directory; "": unknown
-	Cluster    uint64    // the random id of its cluster; 0 if unknown, or from a release without such ids
+	Cluster    uint64    // the random id of its cluster; 0 if unknown
 	LastActive time.Time // the time of its newest command, by the cluster's clock
 	Groups     int       // the Raft groups of which it has a usable copy
 	Outdated   bool      // it is known to be an old copy; its data is used, but does not count towards a majority

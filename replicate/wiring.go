@@ -6,7 +6,6 @@ import (
 
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/diskhealth"
@@ -239,8 +238,7 @@ func (n *Node) wireHealth() {
 		Changes:  func() map[uint64]string { return n.coordinator.InProgress() },
 		Announce: n.announce,
 
-		Elections:         n.groups.Elections,
-		SharesJobProblems: func() bool { return len(n.features.Lacking(engine.FeatureTaggedState)) == 0 },
+		Elections: n.groups.Elections,
 	})
 }
 
@@ -349,9 +347,8 @@ func (n *Node) wireGuard() {
 	n.guard = disruption.New(disruption.Env{
 		NodeID: cfg.NodeID, Joins: cfg.joins(), ReplaceAfter: cfg.ReplaceAfter, Timing: cfg.timing(),
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper, Health: n.health, Tables: n.tables, Disk: n.disk,
-		Needs:   n.groups.Needs,
-		Leads:   func() bool { return n.groups.Leader(1) == cfg.NodeID },
-		Lacking: n.features.Lacking,
+		Needs: n.groups.Needs,
+		Leads: func() bool { return n.groups.Leader(1) == cfg.NodeID },
 	})
 	n.jointStop = disruption.NewJointStop(disruption.JointStopEnv{
 		NodeID: cfg.NodeID, Timing: cfg.timing(), Cluster: n.cluster, Peers: n.peers, Stopper: n.stopper, Groups: n.groups,
@@ -390,7 +387,7 @@ func (n *Node) wireStarter(at bootstrap.Location) {
 
 // routeToLeader is rounds.Env.Route.
 func (n *Node) routeToLeader(groupID uint64) (own, leader uint64, ok bool) {
-	if !n.host.Running() || !n.transport.IsAttached() {
+	if !n.host.Running() {
 		return 0, 0, false
 	}
 	own = n.cluster.ReplicaID(groupID)

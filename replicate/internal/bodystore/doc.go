@@ -10,7 +10,7 @@
 //
 //   - store.go: the interfaces of a store
 //   - log.go: reference counts and reads for commands in the Raft log
-//   - block.go: the format of blocks and packs, and of the file in which earlier releases send them
+//   - block.go: the format of blocks and packs, and of the file in which a node with a Pebble store gets them
 //   - snapshot.go: capturing, packing and restoring the blocks for a snapshot
 //   - pin.go: keeping commands readable for a backup
 //   - memory.go: commands in memory

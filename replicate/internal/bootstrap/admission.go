@@ -142,8 +142,7 @@ func (a *applicant) obstacle(r identity.Record, s identity.Status) string {
 		return fmt.Sprintf("it takes %d other members with good data to admit it, and it reaches %d%s. Start the missing members, or put "+
 			"their original volumes back. %s", majority, len(s.Voters), refused, recoverText)
 	case s.State == identity.Stranded:
-		return "no member can admit it: their brokers are not open, the cluster has not started the feature any_node yet, or they " +
-			"run an earlier release and know another address for it"
+		return "no member can admit it, since their brokers are not open"
 	case len(a.failed) > 0:
 		var answers []string
 		for _, node := range slices.Sorted(maps.Keys(a.failed)) {

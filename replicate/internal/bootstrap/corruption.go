@@ -77,8 +77,8 @@ func (s *Starter) HandleCorruption(err error) {
 	}
 }
 
-// lostIdentity returns datadir.ErrCorrupt for a directory that has data but no IDENTITY, unless an earlier release may have written it.
-// Such a release writes no FEATURES either. A cluster of one does not need the file.
+// lostIdentity returns datadir.ErrCorrupt for a directory that has data but no IDENTITY. The oldest format has neither that file
+// nor FEATURES, and is not corrupt. A cluster of one does not need the file.
 func (s *Starter) lostIdentity() error {
 	dir := s.env.Dir
 	if !datadir.Exists(dir, datadir.FeaturesFile) || len(s.env.Cluster.Members()) == 1 || s.env.KeepDamaged {

@@ -38,7 +38,7 @@ func (s *Starter) identify(file *datadir.IdentityStore, c *datadir.Contents, cor
 	case found && r.Node != s.env.NodeID:
 		return r, fmt.Errorf("%w: it belongs to node %d", bourse.ErrForeignDir, r.Node)
 	case found && r.Blank() && (datadir.Exists(dir, datadir.DragonboatFile) || datadir.HasPebbleStore(dir)):
-		found = false // an earlier release has run here since
+		found = false // a release without IDENTITY has stored data here since
 	case found && r.Phase == identity.Member && !c.Used:
 		corrupt = cmp.Or(corrupt, datadir.MissingLog(dir))
 	case !found && c.Used:

@@ -22,7 +22,7 @@ import (
 // Dragonboat writes the addresses of the members into logs and snapshots, and panics when it sees a replica under two addresses. So
 // for Dragonboat each member keeps the address that it had when the cluster was formed, and the transport dials the present one. These
 // Raft addresses must be the same on all nodes: a node without data takes them from the others, and nodes that differ in them exchange
-// no Raft messages. They are real addresses and not just names, because earlier releases dial them.
+// no Raft messages.
 
 // chooseRaftAddresses tells Dragonboat by which addresses it knows the members. The node's log is open, and Dragonboat is not running.
 func (s *Starter) chooseRaftAddresses(hc *config.NodeHostConfig, c *datadir.Contents) error {
@@ -121,7 +121,7 @@ func (s *Starter) StoredAddresses(store *raftlog.Store, deployment uint64, saved
 	if clustermap.SameIDs(saved.RaftAddresses, s.env.Cluster.Members()) {
 		return saved.RaftAddresses, true
 	}
-	// Earlier releases saved the Members of a replaced node without checking them. So the node's log, and the addresses of the member that
+	// In an old directory, the saved Members of a replaced node may be unchecked. So the node's log, and the addresses of the member that
 	// admitted it, take precedence.
 	for _, id := range replicas {
 		if names := joinedAddresses(s.env.Members, store, id); names != nil {

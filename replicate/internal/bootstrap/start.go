@@ -73,7 +73,7 @@ type Env struct {
 	// OtherData is Location.OtherData.
 	OtherData bool
 
-	// HostConfig is for Dragonboat. Without a TransportFactory the node stands in for an earlier release, which only tests do.
+	// HostConfig is for Dragonboat.
 	HostConfig config.NodeHostConfig
 
 	// Log has the file system and the limits of the node's log.
@@ -156,12 +156,7 @@ func (s *Starter) openContents() (datadir.Contents, error) {
 	log := s.env.Log
 	log.Corrupt = s.HandleCorruption
 	log.Acked = s.env.Followers.Acked
-	log.Applied = func(groupID uint64) uint64 {
-		if !s.env.Transport.IsAttached() { // Followers hears nothing from Dragonboat's own transport
-			return 0
-		}
-		return s.env.Groups.AppliedIndex(groupID)
-	}
+	log.Applied = s.env.Groups.AppliedIndex
 	log.Storage.Logger = s.env.Logger
 	log.Storage.CacheBytes = s.env.CacheBytes
 	log.Storage.Soon = func(again func()) { time.AfterFunc(time.Second, again) }
@@ -202,16 +197,6 @@ func (s *Starter) unlock() {
 // enter establishes the node's identity and opens the transport. It starts Dragonboat if the data may vote, as far as the node can tell
 // now. corrupt is the corruption found so far, or nil. The caller closes c.
 func (s *Starter) enter(c *datadir.Contents, corrupt error) (err error) {
-	if s.env.HostConfig.Expert.TransportFactory == nil { // a test's stand-in for an earlier release
-		if corrupt == nil && !c.Used {
-			err = datadir.StoreError(c.Assign(datadir.Owner{Node: s.env.NodeID}))
-		}
-		err = cmp.Or(corrupt, err)
-		if err != nil {
-			return err
-		}
-		return s.startHost(c.Take())
-	}
 	fresh := !datadir.Exists(s.env.Dir, datadir.IdentityFile)
 	var record identity.Record
 	err = s.env.Identity.WithFile(func(file *datadir.IdentityStore) (err error) {
@@ -252,7 +237,7 @@ func (s *Starter) enter(c *datadir.Contents, corrupt error) (err error) {
 	err = s.startHost(c.Take())
 	if fresh && errors.Is(err, bourse.ErrForeignDir) {
 		s.env.Identity.Close()
-		// Dragonboat has refused the directory of an earlier release, so the identity that this start created for it is wrong.
+		// Dragonboat has refused a directory that had no IDENTITY, so the identity that this start created for it is wrong.
 		_ = os.Remove(filepath.Join(s.env.Dir, datadir.IdentityFile))
 	}
 	return err

@@ -3,7 +3,6 @@ package clustermap
 import (
 	"maps"
 	"sync"
-	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/membership"
@@ -14,8 +13,7 @@ const maxHeardNames = 4 * membership.MaxNodes
 
 // naming is the part of a Map that knows what nodes are called.
 type naming struct {
-	own     membership.Naming // set before the node starts
-	started atomic.Bool       // see NamedNodes
+	own membership.Naming // set before the node starts
 
 	mu    sync.Mutex // guards heard; leaf
 	heard map[uint64]string
@@ -26,13 +24,6 @@ func (m *Map) SetOwnNaming(own membership.Naming) { m.naming.own = own }
 
 // OwnNaming returns what this node calls itself.
 func (m *Map) OwnNaming() membership.Naming { return m.naming.own }
-
-// NamedNodes reports whether the cluster has started engine.FeatureNamedNodes, so that every node which it accepts knows what came with
-// that feature. Once true, it stays true.
-func (m *Map) NamedNodes() bool { return m.naming.started.Load() }
-
-// StartNamedNodes makes NamedNodes true.
-func (m *Map) StartNamedNodes() { m.naming.started.Store(true) }
 
 // NoteName records the name that another process has announced.
 func (m *Map) NoteName(node uint64, name string) {

@@ -35,7 +35,7 @@ func CheckForeign(configured string, log *slog.Logger) error {
 		return refuse("is the backup of a broker: %s", useRestore)
 	case single != "" && !node:
 		return refuse("holds the data of a single process (the file %s): %s", single, useImport)
-	case single != "": // an earlier release has let the node start here
+	case single != "": // the node has data of its own here
 		log.Warn("the directory also holds the data of a single process, whose messages the cluster does not deliver", "dir", configured)
 	}
 	entries, _ := os.ReadDir(dir)

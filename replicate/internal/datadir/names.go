@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 )
 
-// The entries in the directory of a node. In addition, a folder with the name of the host holds the snapshots, and in a directory of an
-// earlier release also Dragonboat's Pebble store. A plus in a name keeps it apart from every host name.
+// The entries in the directory of a node. In addition, a folder with the name of the host holds the snapshots, and in a directory without
+// LogFolder also Dragonboat's Pebble store. A plus in a name keeps it apart from every host name.
 const (
 	LogFolder      = "raft+log"                 // the write-ahead log of all groups
 	ReplacedFolder = "replaced+"                // followed by a number: the data that a call of Replace has found
@@ -47,7 +47,7 @@ func Exists(path ...string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// HasPebbleStore reports whether an earlier release has made the directory.
+// HasPebbleStore reports whether the directory keeps its log in Dragonboat's Pebble store.
 func HasPebbleStore(dir string) bool {
 	found, _ := fs.Glob(os.DirFS(dir), "*/[0-9]*/logdb-0") // the pattern is valid
 	return len(found) > 0 && !Exists(dir, LogFolder)

@@ -48,8 +48,7 @@ func (ownedFS) MkdirAll(dir string, _ os.FileMode) error { return MkdirAll(dir) 
 // Lock implements vfs.FS.
 func (ownedFS) Lock(name string) (io.Closer, error) { return LockDragonboat(name) }
 
-// LockDragonboat takes the same kind of lock as Dragonboat, which excludes nodes of earlier releases too. Unlike Dragonboat it does not
-// truncate the file or follow a link.
+// LockDragonboat takes the same kind of lock as Dragonboat. Unlike Dragonboat it does not truncate the file or follow a link.
 func LockDragonboat(name string) (io.Closer, error) {
 	f, err := asOSFile(InDir(name, func(root storage.Root) (storage.File, error) {
 		created, err := root.Lock(name) // creates the file, and never replaces one that another process has locked

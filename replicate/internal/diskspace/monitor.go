@@ -290,7 +290,7 @@ func (s *Monitor) Measure() *State {
 }
 
 // addPeerReports adds what the other members have reported. They store the same entries as this node, so each report is reduced by what the
-// local log has written since it arrived. A member of an earlier release reports nothing, and counts as having space.
+// local log has written since it arrived. A member that has reported nothing counts as having space.
 func (s *Monitor) addPeerReports(next, before *State, written int64) {
 	next.Peers = map[uint64]peers.SpaceReport{}
 	next.DegradedPeers = map[uint64]peers.SpaceReport{}
@@ -301,7 +301,7 @@ func (s *Monitor) addPeerReports(next, before *State, written int64) {
 			continue
 		}
 		r := peers.SpaceReport{Room: Unlimited, Headroom: Unlimited}
-		if v.Hello != nil && !v.EarlierRelease && v.Hello.Space.Total > 0 {
+		if v.Hello != nil && v.Hello.Space.Total > 0 {
 			if s.heard[node].hello != v.Hello {
 				s.heard[node] = heardReport{v.Hello, s.heardAt}
 			}

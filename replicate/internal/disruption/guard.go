@@ -51,9 +51,6 @@ type Env struct {
 
 	// Leads reports whether the node leads the metadata group.
 	Leads func() bool
-
-	// Lacking returns the members that block a feature.
-	Lacking func(engine.Feature) []uint64
 }
 
 // New returns the guard of a node.

@@ -67,7 +67,7 @@ type otherMembers struct {
 	unfinished bool            // one has begun to stop, and may have commands to commit
 }
 
-// survey reads the hellos. An earlier release never says that it has finished, but it waits for nobody, and so is soon gone.
+// survey reads from the hellos which members are stopping.
 func (s *JointStop) survey() otherMembers {
 	others := otherMembers{running: map[uint64]bool{}}
 	for _, node := range s.env.Cluster.Others() {

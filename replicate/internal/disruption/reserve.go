@@ -130,13 +130,7 @@ func (g *Guard) checkPossible(table *membership.Table) error {
 	if why := s.WhyNeverStop(g.env.NodeID, g.env.Timing.Lease()); why != "" {
 		return fmt.Errorf("%w: %s", engine.ErrUnsafeChange, why)
 	}
-	if g.env.Cluster.NamedNodes() {
-		return nil
-	}
-	if lacking := g.env.Lacking(engine.FeatureNamedNodes); len(lacking) > 0 {
-		return &engine.FeatureError{Field: call, Feature: engine.FeatureNamedNodes, Members: lacking}
-	}
-	return errUndecided
+	return nil
 }
 
 // whyNotGrant also asks the probe, which knows whether the other members reach each other.

@@ -1,6 +1,7 @@
 // Package features negotiates which features a cluster may use during a rolling upgrade.
 //
-// Each hello lists the features of its node, which are those of the linked broker. A feature starts in three steps:
+// Each hello lists the features of its node, which are those of the linked broker. Those before engine.FeatureSafeDefaults are the
+// baseline: every node requires them from its start, whatever its directory says. Any later feature starts in three steps:
 //
 //  1. The leader of the metadata group sees that all members are up and have it. It now requires the feature: it exchanges no Raft messages
 //     with a member that lacks it. It stores that, and then says so in its hellos.

@@ -26,6 +26,9 @@ import (
 // foundTimeout is how long a new cluster waits for members that answer but cannot store their features.
 const foundTimeout = 30 * time.Second
 
+// baseline has the features that every cluster uses. They are announced and stored like the others, since members check each name.
+var baseline = namesOf(engine.Features()[:slices.Index(engine.Features(), engine.FeatureSafeDefaults)])
+
 // Negotiator tracks the features of the members. Of the lists own, required, stored and agreed, each is a subset of the one before, and the
 // last three only grow. Its methods may be called concurrently.
 type Negotiator struct {
@@ -37,7 +40,7 @@ type Negotiator struct {
 	required []string
 	stored   []string
 	agreed   []string            // see Agree
-	heard    map[uint64][]string // peers.Hello.Features of each member since the start; nil for one that sends no hello
+	heard    map[uint64][]string // peers.Hello.Features of each member since the start
 }
 
 // Env is what a Negotiator needs from its node.
@@ -60,7 +63,7 @@ type Env struct {
 	// Shared reports whether every node of the cluster takes calls already.
 	Shared func() bool
 
-	// Supported returns the features of this node. nil means engine.Features. Tests use it to pretend to be an earlier release.
+	// Supported returns the features of this node. nil means engine.Features. Tests use it to withhold a feature.
 	Supported func() []engine.Feature
 }
 
@@ -91,7 +94,7 @@ func missing(want, have []string) (lacks []string) {
 	return lacks
 }
 
-// Load reads which features the cluster of this directory requires. It runs before the first connection.
+// Load requires the baseline, and the features that the directory lists. It runs before the first connection.
 func (n *Negotiator) Load() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -99,9 +102,7 @@ func (n *Negotiator) Load() error {
 	stored, err := datadir.ReadFeatures(n.env.Dir)
 	if errors.Is(err, datadir.ErrBadChecksum) { // safe: any member's first hello repeats the list, before any Raft message
 		n.env.Logger.Warn("the list of required features is corrupt; the node learns them again and rewrites the file", "file", path)
-		return nil
-	}
-	if err != nil {
+	} else if err != nil {
 		return datadir.StoreError(err)
 	}
 	if unknown := missing(stored, n.own()); unknown != nil {
@@ -110,6 +111,9 @@ func (n *Negotiator) Load() error {
 	}
 	n.required = slices.Clone(stored)
 	n.stored = stored
+	for _, name := range baseline {
+		n.requireLocked(name)
+	}
 	return nil
 }
 
@@ -153,17 +157,14 @@ func (n *Negotiator) Announced() []string {
 	return all
 }
 
-// JudgeFeatures refuses a member that lacks a feature which the cluster requires. h is nil if the member sends no hello. It must be asked
-// about every hello that is known to come from a member of this cluster, and about every connection without one.
+// JudgeFeatures refuses a member that lacks a feature which the cluster requires. It must be asked about every hello that is known to come
+// from a member of this cluster.
 func (n *Negotiator) JudgeFeatures(node uint64, h *peers.Hello) *peers.Refusal {
-	if h != nil && h.Features == nil { // Replace has no features, and sends no Raft messages
+	if h.Features == nil { // Replace has no features, and sends no Raft messages
 		return nil
 	}
-	var has, requires []string
-	if h != nil {
-		has = h.Features
-	}
-	for _, name := range has {
+	var requires []string
+	for _, name := range h.Features {
 		if name, ok := strings.CutPrefix(name, peers.RequiredMark); ok {
 			requires = append(requires, name)
 		}
@@ -174,22 +175,28 @@ func (n *Negotiator) JudgeFeatures(node uint64, h *peers.Hello) *peers.Refusal {
 		members := n.env.Cluster.Members()
 		maps.DeleteFunc(n.heard, func(id uint64, _ []string) bool { return members[id] == "" })
 	}
-	n.heard[node] = has
+	n.heard[node] = h.Features
 	if lacks := missing(requires, n.own()); lacks != nil {
-		return &peers.Refusal{Kind: problems.OldRelease, Text: n.tooOld(n.env.NodeID, lacks), Node: n.env.NodeID}
+		return n.refuse(n.env.NodeID, lacks)
 	}
 	for _, name := range requires {
 		n.requireLocked(name)
 	}
-	if lacks := missing(n.required, has); lacks != nil {
-		return &peers.Refusal{Kind: problems.OldRelease, Text: n.tooOld(node, lacks), Node: node}
+	if lacks := missing(n.required, h.Features); lacks != nil {
+		return n.refuse(node, lacks)
 	}
 	return nil
 }
 
-func (n *Negotiator) tooOld(node uint64, lacks []string) string {
-	return fmt.Sprintf("node %s is refused: its release lacks features that the cluster already uses (%.200s). Upgrade node %s",
-		n.env.Cluster.Name(node), strings.Join(lacks, ", "), n.env.Cluster.Name(node))
+// refuse returns the refusal of a node that lacks required features.
+func (n *Negotiator) refuse(node uint64, lacks []string) *peers.Refusal {
+	name := n.env.Cluster.Name(node)
+	if slices.ContainsFunc(lacks, func(feature string) bool { return slices.Contains(baseline, feature) }) {
+		return peers.RefuseTooOld(node, name)
+	}
+	return peers.RefuseAbout(problems.OldRelease, node,
+		"node %s is refused: its release lacks features that the cluster already uses (%.200s). Upgrade node %[1]s",
+		name, strings.Join(lacks, ", "))
 }
 
 // HasFeatures reports whether a member can read what the logs may hold. It does not block. The member may have connected before a
@@ -234,8 +241,7 @@ func (n *Negotiator) holders(others []memberFeatures) (nodes []uint64) {
 func (n *Negotiator) withMembers(do func(others []memberFeatures)) {
 	var others []memberFeatures
 	for _, id := range slices.Sorted(slices.Values(n.env.Cluster.Others())) {
-		v := n.env.Peers.View(id)
-		others = append(others, memberFeatures{node: id, contact: v.Contact, heard: v.EarlierRelease})
+		others = append(others, memberFeatures{node: id, contact: n.env.Peers.View(id).Contact})
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -266,7 +272,6 @@ func (n *Negotiator) Agree() (agreed []engine.Feature) {
 			agreed = append(agreed, engine.Feature(name))
 		}
 	})
-	n.noteNamedNodes()
 	return agreed
 }
 
@@ -283,22 +288,8 @@ func allRequire(others []memberFeatures, name string) bool {
 	})
 }
 
-// noteNamedNodes tells the cluster map when engine.FeatureNamedNodes may be used. The condition is that of Agree. It does not wait for the
-// log, because a node needs the answer before its broker is open.
-func (n *Negotiator) noteNamedNodes() {
-	const name = string(engine.FeatureNamedNodes)
-	if n.env.Cluster.NamedNodes() {
-		return
-	}
-	n.withMembers(func(others []memberFeatures) {
-		if slices.Contains(n.stored, name) && allRequire(others, name) {
-			n.env.Cluster.StartNamedNodes()
-		}
-	})
-}
-
 // Found does what direct.ClusterNode describes: it requires the features of a new cluster, without the members that have not started. It
-// ignores a hold: a new cluster has no release to go back to, and without any feature it could not even serve a client.
+// ignores a hold: a new cluster has no release to go back to.
 func (n *Negotiator) Found(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, foundTimeout)
 	defer cancel()
@@ -360,7 +351,6 @@ func (n *Negotiator) Run() {
 			n.env.Logger.Error("new features do not start until this node can store them", "err", err)
 		}
 		failed = err != nil
-		n.noteNamedNodes()
 		texts := n.oldMembers()
 		for node, text := range texts {
 			if text != "" {
@@ -395,8 +385,10 @@ func (n *Negotiator) oldMembers() map[uint64]string {
 		for _, s := range others {
 			refused, lacked := missing(n.required, s.has), missing(waiting, s.has)
 			switch {
+			case s.contact == peers.Refused: // the transport reports why, perhaps as a problem of this kind
+				texts[s.node] = ""
 			case s.heard && refused != nil:
-				texts[s.node] = n.tooOld(s.node, refused)
+				texts[s.node] = n.refuse(s.node, refused).Text
 			case holders != nil: // the cluster may be rolling back, so the advice to upgrade would be wrong
 				texts[s.node] = ""
 			case s.heard && lacked != nil:

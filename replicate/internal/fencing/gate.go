@@ -58,26 +58,6 @@ func (t *Tracker) Judge(h *peers.Hello, answered bool) *peers.Refusal {
 	return &peers.Refusal{Kind: peers.Held, Text: text}
 }
 
-// JudgeEarlier accepts or refuses a member that sends no hello, because it runs an earlier release. It is called for each connection.
-func (t *Tracker) JudgeEarlier(node uint64) *peers.Refusal {
-	accepts := true
-	t.Consult(func(rules *identity.Node) { accepts = rules.AcceptsEarlier() })
-	if why := t.env.Features.JudgeFeatures(node, nil); why != nil || accepts {
-		return why
-	}
-	return peers.RefuseAbout(problems.OldRelease, node,
-		"node %s runs an earlier release, which cannot show whose data it has. A cluster accepts that only until all members have "+
-			"been upgraded. Run the current release on node %[1]s", t.env.Cluster.Name(node))
-}
-
-// Overhear inspects the dropped Raft messages of a member that runs an earlier release. They are the only sign of whether its cluster has
-// ever run: a replica that has never had a leader sends only pre-vote requests, and its log is still in the first term.
-func (t *Tracker) Overhear(node uint64, all []pb.Message) {
-	pristine := !slices.ContainsFunc(all, func(m pb.Message) bool { return m.Type != pb.RequestPreVote || m.LogTerm > 1 })
-	t.Consult(func(rules *identity.Node) { rules.Overhear(node, pristine) })
-	t.Poke()
-}
-
 // Carries reports whether Raft messages may flow to and from a member now. It is asked for each batch and chunk, and must not block.
 func (t *Tracker) Carries(node uint64) bool {
 	carrying := t.carrying.Load()

@@ -59,7 +59,7 @@ type Env struct {
 
 // FeatureGate refuses the members that could not read the logs.
 type FeatureGate interface {
-	// JudgeFeatures returns nil to accept a member. h is nil if the member sends no hello.
+	// JudgeFeatures returns nil to accept a member.
 	JudgeFeatures(node uint64, h *peers.Hello) *peers.Refusal
 
 	// HasFeatures reports whether a member that was accepted earlier still has all required features. It must not block.
@@ -130,10 +130,8 @@ func (t *Tracker) Consult(f func(*identity.Node)) {
 		// Only changes are passed on. The rules hear an answer just before the peer table does, and an old view must not undo it.
 		if v := t.env.Peers.View(id); t.contacts[id] != (contactState{v.Contact, v.Heard}) {
 			t.contacts[id] = contactState{v.Contact, v.Heard}
-			if v.Contact == peers.Up && v.EarlierRelease {
-				t.rules.Reach(id, identity.Earlier)
-			} else if v.Contact != peers.Up && v.Contact != peers.Untried {
-				t.rules.Reach(id, identity.Down)
+			if v.Contact != peers.Up && v.Contact != peers.Untried {
+				t.rules.Unreachable(id)
 			}
 		}
 	}

@@ -76,7 +76,6 @@ func TestMessagesFlowOnlyAfterMembersHaveMet(t *testing.T) {
 func TestDataOfAnotherClusterIsRefused(t *testing.T) {
 	a, b := begin(t, t.TempDir(), member(1, 9)), begin(t, t.TempDir(), member(2, 8))
 	require.Equal(t, problems.OtherCluster, hear(a, b).Kind)
-	require.Equal(t, problems.OldRelease, a.JudgeEarlier(2).Kind)
 	require.False(t, a.Carries(2))
 }
 

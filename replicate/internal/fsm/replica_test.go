@@ -330,7 +330,6 @@ func TestUnknownEntryPanics(t *testing.T) {
 	}
 }
 
-// Earlier releases know nothing of notes. They judge them as this one does.
 func TestNotesChangeNothing(t *testing.T) {
 	f := newFeed(t)
 	f.update(raftentry.OpenEpoch(5))

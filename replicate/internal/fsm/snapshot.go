@@ -35,8 +35,8 @@ import (
 //	       a chunk of length 0
 //
 // Machine.Restore gets only bytes with a valid checksum, and io.EOF only if the final empty chunk exists. Version 1 is written as long as
-// no stream has begun, so that earlier releases can read it. Version 3 contains no kept commands: they are in the log of the node, or in a
-// file that came with the snapshot (see package bodystore). Versions 4 and 5 correspond to 2 and 3, for a cluster whose members change.
+// no stream has begun. Version 3 contains no kept commands: they are in the log of the node, or in a file that came with the snapshot
+// (see package bodystore). Versions 4 and 5 correspond to 2 and 3, for a cluster whose members change.
 const (
 	snapshotMagic              = "BOURSR\x00\x01"
 	snapshotMagicStreams       = "BOURSR\x00\x02" // with streams

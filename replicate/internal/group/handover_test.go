@@ -156,7 +156,7 @@ func TestHandoverIsRepeated(t *testing.T) {
 	}
 }
 
-// If nobody answers, as with nodes of an earlier release, Close asks Dragonboat itself, and gives up in the end.
+// If nobody answers, Close asks Dragonboat itself, and gives up in the end.
 func TestHandoverUnanswered(t *testing.T) {
 	c := newThreeLogs(t, true)
 	p := c.all[0]

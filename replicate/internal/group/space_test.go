@@ -45,14 +45,14 @@ func TestEachNodeProposesItsShare(t *testing.T) {
 		accepted int
 		err      error
 	}{
-		"all limited":     {[2]peers.View{up(limited), up(limited)}, 11, context.Canceled},
-		"one full":        {[2]peers.View{up(limited), up(full)}, 11, context.Canceled},
-		"one dead":        {[2]peers.View{up(limited), {Contact: peers.Gone, Hello: &peers.Hello{Space: roomy}}}, 11, context.Canceled},
-		"one refused":     {[2]peers.View{up(full), refused}, 0, bourse.ErrDiskFull},
-		"full, degraded":  {[2]peers.View{up(full), up(degraded)}, 0, bourse.ErrDiskFull},
-		"one has space":   {[2]peers.View{up(full), up(roomy)}, 30, nil},
-		"earlier release": {[2]peers.View{up(full), {Contact: peers.Up, EarlierRelease: true}}, 30, nil},
-		"no majority":     {[2]peers.View{}, 30, nil},
+		"all limited":    {[2]peers.View{up(limited), up(limited)}, 11, context.Canceled},
+		"one full":       {[2]peers.View{up(limited), up(full)}, 11, context.Canceled},
+		"one dead":       {[2]peers.View{up(limited), {Contact: peers.Gone, Hello: &peers.Hello{Space: roomy}}}, 11, context.Canceled},
+		"one refused":    {[2]peers.View{up(full), refused}, 0, bourse.ErrDiskFull},
+		"full, degraded": {[2]peers.View{up(full), up(degraded)}, 0, bourse.ErrDiskFull},
+		"one has space":  {[2]peers.View{up(full), up(roomy)}, 30, nil},
+		"no report":      {[2]peers.View{up(full), {Contact: peers.Up}}, 30, nil},
+		"no majority":    {[2]peers.View{}, 30, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newSteppedLogOf(t, 1, 1, threeMembers)

@@ -9,7 +9,7 @@
 //  3. The successor applies the answers, including its own, so it is alive and does not lag. It asks Dragonboat for the leadership.
 //  4. All nodes go on when they know the new leader, or after the time of an election.
 //
-// A node that is down, lags or runs an earlier release does not answer. The successor then waits until no entry has been applied for 2 RTT.
+// A node that is down or lags does not answer. The successor then waits until no entry has been applied for 2 RTT.
 // If the leader is leaving and the successor that it named is not willing, the first willing node takes its place.
 //
 // Notes change no state, and only speed depends on them. A note that is lost, late or repeated costs a pause at worst.

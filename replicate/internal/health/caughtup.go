@@ -14,8 +14,8 @@ import (
 // # Catching up
 //
 // A replica cannot tell from its own log that it is behind. So the node sends a read index request. If that succeeds, the group has a
-// majority, and the replica has applied all that was committed before. This also works with members of earlier releases. Each request makes
-// the leader resend entries to lagging followers (see flowcontrol.Throttle), so a node sends one only where it has a reason to doubt:
+// majority, and the replica has applied all that was committed before. Each request makes the leader resend entries to lagging followers
+// (see flowcontrol.Throttle), so a node sends one only where it has a reason to doubt:
 //
 //   - the group is new here, its leader has changed, or many of its entries wait to be applied;
 //   - for all groups: the node has lost its majority, was paused, or has stored less than another member had a round ago.

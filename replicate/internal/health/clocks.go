@@ -75,7 +75,7 @@ func (c *Clocks) Asking() (answered func(*peers.Hello)) {
 
 // publish passes the readings of the members that are up to the broker. It reports whether one of those has a clock that was not read yet.
 //
-// It takes a majority of all members, since the voters may be few. Members of earlier releases report no clock, and do not count.
+// It takes a majority of all members, since the voters may be few. A member in Replace reports no clock, and does not count.
 func (c *Clocks) publish() (unread bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -88,7 +88,7 @@ func (c *Clocks) publish() (unread bool) {
 	var readings []clock.Reading
 	for node := range c.cluster.Members() {
 		v := c.peers.View(node)
-		if v.EarlierRelease || v.Hello != nil && v.Hello.Clock == nil {
+		if v.Hello != nil && v.Hello.Clock == nil {
 			continue
 		}
 		members++

@@ -23,7 +23,7 @@ import (
 // Method: the rules get made-up views of members and made-up times.
 
 // madeUp returns the census of node 1 and its views of the others. Each letter is a member: up, catching up, joining, degraded, leaving,
-// refused, held, an earlier release, gone, or isolated from all but node 1.
+// refused, held, gone, or isolated from all but node 1.
 func madeUp(states string) (census, []peers.View) {
 	c, views := census{self: 1}, []peers.View{}
 	for i, state := range states {
@@ -38,9 +38,6 @@ func madeUp(states string) (census, []peers.View) {
 			v.Refusal = &peers.Refusal{Kind: problems.StaleData}
 		case 'h':
 			v.Refusal = &peers.Refusal{Kind: peers.Held}
-		case 'e':
-			v.EarlierRelease = true
-			v.Hello = nil
 		case 'g':
 			v.Contact = peers.Gone
 		case 'i':
@@ -86,7 +83,6 @@ func TestHealthRules(t *testing.T) {
 		{"uu", "", "cluster of two", "at_risk:0"},
 		{"ug", "reaches 1 of 2", "cluster of two", "no_majority:1 unreachable:2"},
 		{"uuu", "", "", ""},
-		{"uee", "", "", ""},
 		{"uug", "", "node 3 is down", "at_risk:0 unreachable:3"},
 		{"uuc", "", "node 3 is catching up", "at_risk:0"},
 		{"uuj", "", "node 3 is joining", "at_risk:0"},

@@ -21,7 +21,7 @@ func (h *Monitor) ownJobProblems(beside []peers.ReportedProblem) []model.JobProb
 		return nil
 	}
 	all := jobs.Shared()
-	if len(all) == 0 || !h.env.SharesJobProblems() {
+	if len(all) == 0 {
 		return nil
 	}
 	size := encodedSize(beside)

@@ -32,7 +32,6 @@ type Member struct {
 	engine.MemberStats
 	Votes   bool     // it counts towards a majority, though perhaps only after it has caught up
 	spare   bool     // it is not one of the voters, or not any more
-	earlier bool     // it runs an earlier release, which does not report reaches
 	reaches []uint64 // the members with which it exchanges Raft messages
 
 	Drained          bool // for membership.Status
@@ -77,7 +76,7 @@ func (h *Monitor) Census(now time.Time) census {
 			}
 		}
 		member := memberOf(v, now)
-		member.Demotable = member.Demotable && table != nil && h.env.Cluster.NamedNodes()
+		member.Demotable = member.Demotable && table != nil
 		if c.names[id] != "" {
 			member.Name = c.names.Of(id)
 		}
@@ -110,7 +109,7 @@ func (s *Member) applyTable(table *membership.Table, progress string) {
 }
 
 func memberOf(v peers.View, now time.Time) Member {
-	s := Member{earlier: v.EarlierRelease, MemberStats: engine.MemberStats{
+	s := Member{MemberStats: engine.MemberStats{
 		Node: v.Node, Address: problems.Printable(v.Address, maxAddressShown), LastContact: -1, Lag: -1, DiskFree: -1, DiskTotal: -1,
 		Role: engine.RoleVoter,
 	}}
@@ -118,7 +117,7 @@ func memberOf(v peers.View, now time.Time) Member {
 		s.LastContact = max(0, now.Sub(v.Heard))
 	}
 	var h peers.Hello
-	if v.Hello != nil && !v.EarlierRelease {
+	if v.Hello != nil {
 		h = *v.Hello
 		s.Lag = int64(min(h.Progress.Lag, math.MaxInt64))
 		s.reaches = h.Progress.Reaches
@@ -139,9 +138,6 @@ func memberOf(v peers.View, now time.Time) Member {
 	switch answers := v.Contact == peers.Up || v.Contact == peers.Refused; {
 	case !answers:
 		s.State = engine.MemberDown
-	case v.Exchanges() && v.EarlierRelease:
-		s.State = engine.MemberUp
-		s.Votes = true
 	case v.IsHeld(), v.Exchanges() && !h.Progress.Votes:
 		s.State = engine.MemberJoining
 	case !v.Exchanges():

@@ -62,9 +62,6 @@ type Env struct {
 	// Elections is logapi.Report.Elections.
 	Elections func() uint64
 
-	// SharesJobProblems reports whether all members know peers.ProgressReport.Jobs.
-	SharesJobProblems func() bool
-
 	// Announce sends a hello to all members now.
 	Announce func()
 }

@@ -152,7 +152,7 @@ func (w *problemWatch) adoptReported(c census, views []peers.View, now time.Time
 		own[problems.Key{Kind: p.Kind, Node: p.Node}] = true
 	}
 	for _, v := range views {
-		if v.Hello == nil || v.EarlierRelease || v.Contact != peers.Up {
+		if v.Hello == nil || v.Contact != peers.Up {
 			continue
 		}
 		reported := v.Hello.Progress.Problems

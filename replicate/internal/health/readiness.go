@@ -105,7 +105,7 @@ func (c census) whyNotSafe() string {
 		return fmt.Sprintf("without node %s only %d of %d members would be up, and a majority is %d%s",
 			c.names.Of(c.self), left, c.voterCount(), c.majority(), c.notUp(c.self))
 	}
-	reaches := func(a, b Member) bool { return a.earlier || slices.Contains(a.reaches, b.Node) }
+	reaches := func(a, b Member) bool { return slices.Contains(a.reaches, b.Node) }
 	for _, m := range c.members {
 		followers := c.count(func(f Member) bool { return stays(f) && f.Node != m.Node && reaches(m, f) && reaches(f, m) })
 		if stays(m) && 1+followers >= c.majority() {

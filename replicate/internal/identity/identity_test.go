@@ -177,47 +177,25 @@ func TestSeveralCopiesMustBeAccepted(t *testing.T) {
 	}
 }
 
-func TestUpgrade(t *testing.T) {
-	for _, order := range [][]uint64{{1, 2, 3}, {3, 2, 1}, {2, 1, 3}} {
+// The directories have data and no records. A majority of them serves, and the cluster gets its id when the last one has started.
+func TestDirectoriesWithoutRecords(t *testing.T) {
+	for _, order := range [][]uint64{{1, 2, 3}, {3, 2, 1}, {1, 3, 2}} {
 		w := newWorld(t, 3, 1)
-		w.old = map[uint64]bool{1: true, 2: true, 3: true}
-		w.confirm(1, 0)
-		upgrade := func(id uint64) {
-			w.old[id] = false
-			w.start(id)
-			w.settle(10)
-			if !w.healthy() || !w.confirm(id, 0) {
-				t.Fatal(order, w)
-			}
+		w.confirmed = 1
+		for _, d := range w.disks {
+			d.has = 1
 		}
-		upgrade(order[0])
-		w.wipe(order[1]) // an empty node among old ones rejoins
-		upgrade(order[1])
-		w.kill(order[0]) // a rollback
-		w.old[order[0]] = true
-		w.settle(3)
-		if !w.healthy() || w.running[order[1]].stored.Generation != 1 {
+		w.start(order[:2]...)
+		w.settle(10)
+		if !w.confirm(order[0], 0) {
 			t.Fatal(order, w)
 		}
-		upgrade(order[0])
-		upgrade(order[2])
+		w.start(order[2])
+		w.settle(10)
 		for _, p := range w.running {
-			if id := w.running[1].stored.Cluster; id == 0 || p.stored.Cluster != id || p.AcceptsEarlier() {
+			if id := w.running[1].stored.Cluster; id == 0 || p.stored.Cluster != id || p.stored.Generation != 0 || !w.healthy() {
 				t.Fatal(order, w)
 			}
-		}
-	}
-}
-
-func TestEmptyNodesAndEarlierRelease(t *testing.T) {
-	for has, forms := range []bool{true, false} {
-		w := newWorld(t, 3, 1)
-		w.old[3] = true
-		w.disks[3].has = has
-		w.start(1, 2)
-		w.settle(40)
-		if w.carries(1, 2) != forms || w.carries(1, 3) != forms {
-			t.Fatal(w)
 		}
 	}
 }

@@ -2,8 +2,8 @@ package identity
 
 import "slices"
 
-// First returns the record for a directory that has none. used says that an earlier release has stored data in the directory, and alone
-// that the node is the only member.
+// First returns the record for a directory that has none. used says that the directory has data all the same, and alone that the node is
+// the only member.
 func First(node uint64, used, alone bool, random func() uint64) Record {
 	r := Record{Node: node, Dir: random()}
 	switch {
@@ -209,8 +209,8 @@ func (n *Node) nextAsBlank() (Record, bool) {
 	}
 	if r.Phase == Founding {
 		promises := 1
-		for id, v := range n.views {
-			if v.claim != nil && v.claim.Proposal == r.Proposal || r.Upgraded && n.neverHadLeader(id) {
+		for _, v := range n.views {
+			if v.claim != nil && v.claim.Proposal == r.Proposal {
 				promises++
 			}
 		}
@@ -245,8 +245,6 @@ func (n *Node) promise() (Record, bool) {
 		case c != nil:
 			r.Peers = with(r.Peers, id, Peer{Dir: c.Dir})
 			lowest = lowest && id > r.Node && c.Phase == Empty
-		case n.neverHadLeader(id):
-			r.Upgraded = true
 		}
 	}
 	founders := n.founders()
@@ -261,23 +259,17 @@ func (n *Node) promise() (Record, bool) {
 func (n *Node) founders() int {
 	count := 1
 	for _, id := range n.others {
-		if c := n.present(id); c != nil && c.Blank() && !c.Recovering || n.neverHadLeader(id) {
+		if c := n.present(id); c != nil && c.Blank() && !c.Recovering {
 			count++
 		}
 	}
 	return count
 }
 
-// neverHadLeader reports whether a member runs an earlier release, and has never had a leader.
-func (n *Node) neverHadLeader(node uint64) bool {
-	v := n.views[node]
-	return v.contact == Earlier && v.overheard && !v.hasRun
-}
-
-// knowsCluster reports whether some member has, or may have, the data of a cluster.
+// knowsCluster reports whether some member has the data of a cluster.
 func (n *Node) knowsCluster() bool {
-	for id, v := range n.views {
-		if v.claim != nil && !v.claim.Blank() || v.claim == nil && (v.hasRun || v.contact == Earlier && !n.neverHadLeader(id)) {
+	for _, v := range n.views {
+		if v.claim != nil && !v.claim.Blank() {
 			return true
 		}
 	}

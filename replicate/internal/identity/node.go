@@ -10,9 +10,8 @@ type Contact int
 
 // The contacts.
 const (
-	Trying  Contact = iota // no attempt has ended yet
-	Up                     // it answers with claims
-	Earlier                // it accepts connections, but runs a release that sends no claims
+	Trying Contact = iota // no attempt has ended yet
+	Up                    // it answers with claims
 	Down
 )
 
@@ -75,9 +74,6 @@ type view struct {
 	duplicate          uint64 // the Start of a second process with this node id
 	duplicateTicks     int    // ticks since the duplicate was last heard
 	duplicateConfirmed bool   // the member has answered since the duplicate appeared, so both are alive
-
-	overheard bool // an earlier release has sent Raft messages
-	hasRun    bool // those messages show that its cluster has run
 }
 
 // maxDuplicateTicks is the number of ticks for which a duplicate is remembered.
@@ -111,8 +107,6 @@ func (n *Node) Claim() Claim {
 		switch v.contact {
 		case Trying:
 			c.Reaches[id] = trying
-		case Earlier:
-			c.Reaches[id] = anonymous
 		case Up:
 			c.Reaches[id] = v.answering
 		case Down:
@@ -124,24 +118,11 @@ func (n *Node) Claim() Claim {
 	return c
 }
 
-// Reach notes that an attempt to reach a member has failed, or has found an earlier release. For an answer with a claim, call Hear.
-func (n *Node) Reach(node uint64, contact Contact) {
-	v := n.views[node]
-	if v == nil || contact == Up || contact == Trying {
-		return
-	}
-	v.duplicateConfirmed = contact == Earlier && v.contact == Earlier && v.duplicate != 0
-	v.contact = contact
-	if contact == Earlier {
-		v.claim = nil
-	}
-}
-
-// Overhear notes a Raft message from a member that runs an earlier release. pristine says that the sender has never had a leader.
-func (n *Node) Overhear(node uint64, pristine bool) {
+// Unreachable notes that an attempt to reach a member has failed.
+func (n *Node) Unreachable(node uint64) {
 	if v := n.views[node]; v != nil {
-		v.overheard = true
-		v.hasRun = v.hasRun || !pristine
+		v.duplicateConfirmed = false
+		v.contact = Down
 	}
 }
 
@@ -160,7 +141,7 @@ func (n *Node) Hear(c *Claim, answered bool) Decision {
 		}
 	case v.contact == Trying && !n.Facts.Probed:
 		return Undecided
-	case v.contact == Earlier, v.contact == Up && v.answering != c.Start && (n.trusts(v.claim) || !n.trusts(c)):
+	case v.contact == Up && v.answering != c.Start && (n.trusts(v.claim) || !n.trusts(c)):
 		if v.duplicate != c.Start {
 			v.duplicate = c.Start
 			v.duplicateConfirmed = false
@@ -361,20 +342,14 @@ func (n *Node) Votes() bool {
 		(n.established || n.Probed() && n.displaced() == 0)
 }
 
-// AcceptsEarlier reports whether members may still run a release that sends no claims.
-func (n *Node) AcceptsEarlier() bool { return n.stored.Cluster == 0 || n.stored.Blank() }
-
 // Carries reports whether Raft messages may flow to and from a member.
 func (n *Node) Carries(node uint64) bool { return n.Votes() && n.CarriesIfVoting(node) }
 
 // CarriesIfVoting is Carries for a caller that asks about all members, and has called Votes once for them.
 func (n *Node) CarriesIfVoting(node uint64) bool {
 	v := n.views[node]
-	switch {
-	case v == nil:
+	if v == nil || v.claim == nil {
 		return false
-	case v.claim == nil:
-		return v.contact != Trying && n.AcceptsEarlier()
 	}
 	c, p, self := v.claim, n.stored.Peers[node], n.stored.Node
 	return c.Voting && n.trusts(c) && !n.reachesAnother(c) && p.Dir == c.Dir &&

@@ -36,7 +36,7 @@ type Record struct {
 
 	// Cluster is 0 while it is not known, and in an Upgraded cluster until all members have sent a claim.
 	Cluster  uint64 `json:",omitempty"`
-	Upgraded bool   `json:",omitempty"` // the cluster began with a release that sends no claims
+	Upgraded bool   `json:",omitempty"` // the cluster began with directories that had no record
 	Proposal uint64 `json:",omitempty"` // while Founding
 
 	Vouches    bool `json:",omitempty"` // it knows all founders and has forgotten no FirstSeenDir, so it counts in rule 5
@@ -72,7 +72,7 @@ type Claim struct {
 	Seq   uint64 // orders the claims of one process, which travel over several connections
 
 	Began      map[uint64]uint64 `json:",omitempty"`       // Marks.Told at the start
-	Reaches    map[uint64]uint64 `json:",omitempty"`       // the Start of each member that answers, or trying, or anonymous
+	Reaches    map[uint64]uint64 `json:",omitempty"`       // the Start of each member that answers, or trying
 	Duplicates map[uint64]uint64 `json:"Rivals,omitempty"` // the Start of a second process with that node id
 
 	Voting  bool `json:",omitempty"`
@@ -81,11 +81,8 @@ type Claim struct {
 	Frozen  bool `json:",omitempty"` // it cannot store its record, so its counters stand still
 }
 
-// These values of Claim.Reaches are never a Start.
-const (
-	trying    = 1 // no attempt to reach the member has ended yet
-	anonymous = 2 // a process of an earlier release
-)
+// trying in Claim.Reaches says that no attempt to reach the member has ended yet. It is never a Start.
+const trying = 1
 
 // Blank reports whether the directory has no data.
 func (r *Record) Blank() bool { return r.Phase == Empty || r.Phase == Founding }

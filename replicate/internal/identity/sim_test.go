@@ -37,8 +37,7 @@ type world struct {
 	members   []uint64
 	disks     map[uint64]*disk
 	running   map[uint64]*process
-	old       map[uint64]bool // runs an earlier release
-	clone     *process        // is not at the address of its member
+	clone     *process // is not at the address of its member
 	cut       map[[2]uint64]bool
 	late      []func()
 	confirmed int
@@ -49,7 +48,6 @@ type world struct {
 func newWorld(t *testing.T, size int, seed uint64) *world {
 	w := &world{t: t, rnd: rand.New(rand.NewPCG(seed, uint64(size))), disks: map[uint64]*disk{}, running: map[uint64]*process{}}
 	w.cut = map[[2]uint64]bool{}
-	w.old = map[uint64]bool{}
 	for id := range uint64(size) {
 		w.members = append(w.members, id+1)
 		w.disks[id+1] = &disk{}
@@ -90,13 +88,8 @@ func (w *world) linked(a, b uint64) bool { return !w.cut[[2]uint64{min(a, b), ma
 // ping is one hello and its answer.
 func (w *world) ping(p *process, to uint64) {
 	q := w.running[to]
-	switch {
-	case w.old[to] && w.linked(p.id, to):
-		p.Reach(to, Earlier)
-		p.Overhear(to, w.disks[to].has == 0)
-		return
-	case q == nil || !w.linked(p.id, to):
-		p.Reach(to, Down)
+	if q == nil || !w.linked(p.id, to) {
+		p.Unreachable(to)
 		return
 	}
 	hello := p.Claim()
@@ -147,13 +140,11 @@ func (w *world) work(p *process, tick, crash bool) {
 // admit is a change of the members, which a majority without the applicant has to commit.
 func (w *world) admit(p *process, s Status) bool {
 	for _, id := range s.Voters {
-		if q := w.running[id]; (w.old[id] || q != nil && !q.Occupied(p.id)) && w.linked(id, p.id) && w.confirm(id, p.id) {
+		if q := w.running[id]; q != nil && !q.Occupied(p.id) && w.linked(id, p.id) && w.confirm(id, p.id) {
 			if p == w.clone {
 				w.t.Fatalf("a clone evicts node %d", p.id)
 			}
-			if q != nil {
-				q.Retire(p.id)
-			}
+			q.Retire(p.id)
 			return true
 		}
 	}
@@ -162,7 +153,7 @@ func (w *world) admit(p *process, s Status) bool {
 
 func (w *world) carries(a, b uint64) bool {
 	p := w.running[a]
-	return w.old[a] || p != nil && p.Carries(b)
+	return p != nil && p.Carries(b)
 }
 
 // confirm has a leader confirm a message, if it has a majority without one member.

@@ -80,14 +80,8 @@ func (n *Node) rejoinStatus(s *Status) {
 		return
 	}
 	var admit []uint64
-	claims, overheard := false, false
 	for _, id := range voters {
 		c := n.present(id)
-		if c == nil {
-			admit = append(admit, id)
-			overheard = overheard || n.views[id].overheard
-			continue
-		}
 		p, reaches := c.Peers[n.stored.Node], c.Reaches[n.stored.Node]
 		// The member must first store this directory as FirstSeenDir. That keeps a later empty directory from passing for a founder that
 		// starts late.
@@ -95,16 +89,13 @@ func (n *Node) rejoinStatus(s *Status) {
 			s.State = Probing
 			return
 		}
-		claims = true
 		s.Reached = s.Reached && reaches == n.start
 		if c.Admits {
 			admit = append(admit, id)
 		}
 	}
-	// An earlier release admits whoever asks, and then sends to the address that it knows. So the node asks such members only if their Raft
-	// messages have shown that this address leads to this process.
 	s.Voters = voters
-	if len(admit) > 0 && (claims || overheard) {
+	if len(admit) > 0 {
 		s.State = Rejoinable
 		s.Voters = admit
 	}
@@ -153,7 +144,7 @@ func (n *Node) target() (*Record, []uint64) {
 
 // largestCluster returns the cluster with the most voters among the other members.
 func (n *Node) largestCluster() (cluster *Record, voters []uint64) {
-	cluster = &Record{Phase: Member, Upgraded: true} // that of members which send no claims
+	cluster = &Record{Phase: Member, Upgraded: true} // the one that has no id yet
 	voters = n.voters(cluster)
 	for _, id := range n.others {
 		if c := n.present(id); c != nil && c.Phase == Member {
@@ -166,7 +157,7 @@ func (n *Node) largestCluster() (cluster *Record, voters []uint64) {
 	return cluster, voters
 }
 
-// majorityCluster is largestCluster, if its voters are a majority and send claims.
+// majorityCluster is largestCluster, if its voters are a majority and it has an id.
 func (n *Node) majorityCluster() (*Record, []uint64) {
 	if cluster, voters := n.largestCluster(); len(voters) >= n.majority() && cluster.Cluster != 0 {
 		return cluster, voters
@@ -181,8 +172,7 @@ func (n *Node) voters(cluster *Record) (voters []uint64) {
 		if !n.isVoter(id) {
 			continue
 		}
-		if c == nil && n.views[id].contact == Earlier && cluster.Cluster == 0 ||
-			c != nil && c.Voting && !c.Recovering && c.sameCluster(cluster) && !n.suspected(c) {
+		if c != nil && c.Voting && !c.Recovering && c.sameCluster(cluster) && !n.suspected(c) {
 			voters = append(voters, id)
 		}
 	}

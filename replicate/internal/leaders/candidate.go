@@ -32,7 +32,7 @@ type voteState struct {
 // leaderLives reports whether the leader's process answers again. A process that cannot be told apart from it counts too.
 func (o *leaderlessGroup) leaderLives(v peers.View) bool {
 	h := v.AcceptedHello()
-	return h != nil && (o.start == 0 || o.start == h.Start) || v.Contact == peers.Up && v.EarlierRelease
+	return h != nil && (o.start == 0 || o.start == h.Start)
 }
 
 // reportIn returns the report on the same group and term as g from a hello.

@@ -21,8 +21,7 @@ func (b *Balancer) Relieve(state *diskspace.State, roomy, now time.Time) {
 }
 
 // moveLeader moves the leadership of a group away from a full disk, where the broker could not run schedules. Usually a node with space
-// asks for the group. But a degraded leader cannot store the notes of such a handover, and nodes of earlier releases never ask. In those
-// cases the leader asks Dragonboat for a transfer itself.
+// asks for the group. But a degraded leader cannot store the notes of such a handover. It then asks Dragonboat for a transfer itself.
 func (b *Balancer) moveLeader(l *group.Log, state *diskspace.State, roomy, now time.Time) {
 	self, groupID, attempt := b.env.NodeID, l.ID(), b.env.Timing.Transfer()
 	leader, term := l.LedBy()

@@ -1,5 +1,5 @@
-// Package legacy serves only the directories of the first releases, which keep their Raft logs in Dragonboat's own Pebble store. New
-// directories use package raftlog.
+// Package legacy serves only the directories that keep their Raft logs in Dragonboat's own Pebble store. New directories use package
+// raftlog.
 //
 // The functions open the store directly, so the caller must hold the lock of the directory, and Dragonboat must not be running there. The
 // package has no locks.

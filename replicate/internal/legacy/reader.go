@@ -14,7 +14,7 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 )
 
-// Reader reads Dragonboat's Pebble store, which the directories of the first releases have. Dragonboat cannot open it without writing.
+// Reader reads Dragonboat's Pebble store. Dragonboat cannot open it without writing.
 type Reader struct {
 	*pebble.DB
 	home string // the folder of the deployment

@@ -13,9 +13,9 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 )
 
-// Dragonboat's Pebble store, which directories of the first releases have, holds the absolute path of each snapshot. After a change of
-// the host name or the mount path the node could not send its snapshots to others. Dragonboat has no call to correct the paths, so this
-// file edits the Pebble database while Dragonboat is not running.
+// Dragonboat's Pebble store holds the absolute path of each snapshot. After a change of the host name or the mount path the node could not
+// send its snapshots to others. Dragonboat has no call to correct the paths, so this file edits the Pebble database while Dragonboat is not
+// running.
 
 const storeFolder = "logdb-0"
 

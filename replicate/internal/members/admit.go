@@ -47,8 +47,7 @@ func NewAdmitter(env AdmitterEnv) *Admitter {
 	return &Admitter{env: env, admissions: map[uint64]*admission{}}
 }
 
-// Admits reports whether this node can give other members new replicas. It cannot before Node.Share, because some member may still run a
-// release that expects each replica id to equal a node id.
+// Admits reports whether this node can give other members new replicas. It cannot before Node.Share, which its broker calls.
 func (a *Admitter) Admits() bool { return a.env.Host.Running() && a.env.Groups.IsShared() }
 
 // ServeCall admits a new node, or waits until this node's replica of a group has caught up, as the call asks.

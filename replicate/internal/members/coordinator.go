@@ -160,7 +160,7 @@ func (c *Coordinator) reconcile(ctx context.Context, seen membership.Statuses) (
 	if applied := first.Replica().MemberTable(); table.Version > 1 && (applied == nil || applied.Version < table.Version) {
 		return true // until the replica has applied this table, it may not know all groups
 	}
-	if next := c.nextByName(table, seen); next != table {
+	if next := table.NextByName(seen, c.env.Timing.Lease()); next != table {
 		c.env.Tables.propose(ctx, next)
 		return true
 	}

@@ -15,7 +15,6 @@
 // # Files
 //
 //   - table.go: keeping the newest member table, and committing changes to it
-//   - newcomers.go: whether the table may mark new members
 //   - coordinator.go: bringing every Raft group in line with the table
 //   - status.go: what the coordinator knows about each member
 //   - holds.go: naming the queues that hold up a removal

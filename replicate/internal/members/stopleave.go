@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
@@ -45,9 +44,6 @@ func (d *Departure) removeIfSurplus(ctx context.Context) error {
 	}
 	if d.env.Cluster.Table() == nil {
 		return errors.New("its cluster has fixed members, or has not formed yet")
-	}
-	if !d.env.Cluster.NamedNodes() {
-		return fmt.Errorf("%w: the cluster has not started the feature %s", engine.ErrOldMember, engine.FeatureNamedNodes)
 	}
 	if err := d.changeOwn(ctx, (*membership.Table).RemoveTentatively); err != nil {
 		return err

@@ -156,9 +156,7 @@ func (t *Tables) Change(ctx context.Context, change func(*membership.Table) (*me
 		if err != nil || next == table {
 			return next, err
 		}
-		if t.knowsNewcomers() {
-			next = next.MarkNewcomers()
-		}
+		next = next.MarkNewcomers()
 		if t.propose(ctx, next) {
 			return next, nil
 		}

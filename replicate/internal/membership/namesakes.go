@@ -8,7 +8,7 @@ import (
 )
 
 // This file has the rules for members with a Config.Name. Two of them have the same name only from the admission of the second until the
-// removal of one. The caller applies these rules only once the cluster has engine.FeatureNamedNodes.
+// removal of one.
 
 // Applicant is an empty node that asks for admission.
 type Applicant struct {
@@ -26,7 +26,7 @@ func (t *Table) holders(name string) []Member {
 	return all
 }
 
-// AdmitNamed is Admit for a cluster that stores names. An applicant with a Config.Name is refused until the members of that name have been
+// AdmitNamed is Admit that also stores the name. An applicant with a Config.Name is refused until the members of that name have been
 // unreachable for a lease. If the cluster is full, the result lacks the applicant, and begins the removal of those members instead.
 func (t *Table) AdmitNamed(a Applicant, seen Statuses, lease time.Duration) (*Table, error) {
 	if _, member := t.Member(a.Node); member {
@@ -141,7 +141,7 @@ func (m Member) displaces(other Member, seen Statuses, lease time.Duration) bool
 	return ready && absent // the old volume has come back in place of the successor's
 }
 
-// name sets Namings if all seekers have a name. An earlier release has none, and would drop the names from the table.
+// name sets Namings if all seekers have a name.
 func (p *Proposal) name(all []Seeker) {
 	if slices.ContainsFunc(all, func(s Seeker) bool { return s.NodeName == "" }) {
 		return

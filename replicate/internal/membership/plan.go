@@ -24,7 +24,7 @@ type Status struct {
 	Holding   Holding       // set if it is leaving
 	UpFor     time.Duration // for how long it has been up and caught up without a break
 	Stopping  bool          // it is shutting down
-	Demotable bool          // the cluster has engine.FeatureNamedNodes, and the node's log store can rename a replica
+	Demotable bool          // the node's log store can rename a replica
 	Version   uint64        // of the table that it last announced
 }
 

@@ -41,15 +41,14 @@ type Member struct {
 	Address string // where it was last reached
 	Role    Role   `json:",omitempty"`
 	Zone    string `json:",omitempty"` // the zone that it last announced; set only with Table.Replicas
-	Naming         // set only once the cluster has engine.FeatureNamedNodes
+	Naming
 
 	// Generation is the version of the table that admitted its present replicas, and 0 for those of a founder.
 	Generation uint64 `json:",omitempty"`
 	Ticket     uint64 `json:",omitempty"` // identifies the request that began the generation
 	Succeeds   bool   `json:",omitempty"` // another member had its address when it was admitted
 
-	// Demoted is the version of the table that last demoted it, and 0 if none has since its generation began. It and Demoting, like
-	// Tentative, are set only once the cluster has engine.FeatureNamedNodes.
+	// Demoted is the version of the table that last demoted it, and 0 if none has since its generation began.
 	Demoted  uint64 `json:",omitempty"`
 	Demoting bool   `json:",omitempty"` // it is a Spare, but may still vote in some Raft groups
 
@@ -58,7 +57,6 @@ type Member struct {
 	Replaced  bool `json:",omitempty"` // the cluster removed it, and not an operator, so it may return as a new node
 	Paused    bool `json:",omitempty"` // it is Removing or Demoting, but a voter has failed since, and other changes may go first
 
-	// These two are set only once the cluster has engine.FeatureNamedNodes.
 	Newcomer bool `json:",omitempty"` // it has not been ready in this generation, since it may be due to take a vote or replicas
 	Stop     Stop `json:",omitzero"`
 }

@@ -10,6 +10,4 @@
 //	0  1  replyAccepted, replyOtherSecret or replyRefused
 //	1  1  length of the text
 //	2     text: why the certificate is refused
-//
-// Earlier releases know no ALPN. With them the PEM files are used, and there is no reply.
 package mtls

@@ -43,17 +43,14 @@ func (r *Refusal) Error() string {
 // ErrNoTLS says that the other side never began a handshake, as with a port scan or a TCP probe.
 var ErrNoTLS = errors.New("no TLS handshake")
 
+// ErrNoALPN says that the other side has named no protocol in its handshake.
+var ErrNoALPN = errors.New("it names no protocol in TLS: it is no node, or its release is too old, and all nodes must stop to upgrade")
+
 // Conn is a connection whose peer is authenticated.
 type Conn struct {
 	*tls.Conn
 	// Warning is a fault in the credentials that does not prevent this connection. It is set only on the client's side.
 	Warning error
-	// Confirmed says that the server has accepted this node. It is set only on the client's side, and never with an earlier release, which
-	// sends no reply.
-	Confirmed bool
-	// Answered may be set before the first Read. It is called at most once, when that Read shows whether the peer has accepted this node.
-	// Its argument is nil if the peer has.
-	Answered func(*Refusal)
 
 	chain []*x509.Certificate // of the peer; nil if it has proved a secret
 	usage x509.ExtKeyUsage
@@ -62,20 +59,6 @@ type Conn struct {
 	roots   *x509.CertPool // with which chain was last verified
 	expires time.Time
 	ended   bool
-}
-
-// Read implements net.Conn.
-func (c *Conn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	if answered := c.Answered; answered != nil {
-		c.Answered = nil
-		if n > 0 {
-			answered(nil)
-		} else if strings.Contains(alert(err), "certificate") {
-			answered(&Refusal{Ours: true, Text: alert(err) + "; check its CAFile, and the certificate of this node"})
-		}
-	}
-	return n, err
 }
 
 // alert returns the text of the TLS alert that the peer has sent, if err is one. Package tls does not export its type.
@@ -152,7 +135,9 @@ func (c *Credentials) Client(ctx context.Context, raw net.Conn, host string) (*C
 		return nil, &Refusal{Text: "it has only Config.Secret, and this node has only PEM files; " + sameSecret}
 	case unshared:
 		return nil, &Refusal{Text: "it has another secret than this node; " + sameSecret}
-	case err == nil && conn.ConnectionState().NegotiatedProtocol != "":
+	case err == nil && conn.ConnectionState().NegotiatedProtocol == "":
+		return nil, ErrNoALPN
+	case err == nil:
 		err = conn.readReply()
 	}
 	if err != nil {
@@ -177,7 +162,7 @@ func (c *Credentials) verifyServer(conn *Conn, f files, state tls.ConnectionStat
 	if err := conn.verifyChain(f.roots, c.opts.Now()); err != nil {
 		return nil, err
 	}
-	conn.Warning = checkUsages(conn.chain[0]) // an earlier release starts with a certificate that only a server can use
+	conn.Warning = checkUsages(conn.chain[0]) // this node would refuse the certificate from a client
 	return &f.own.Certificate, conn.CheckHost(host)
 }
 
@@ -196,7 +181,6 @@ func (c *Conn) readReply() error {
 	case replyOtherSecret:
 		c.Warning = errors.New("it has another secret than this node; only PreviousSecret or PEM files connect them; " + sameSecret)
 	}
-	c.Confirmed = true
 	return nil
 }
 
@@ -212,6 +196,9 @@ func (c *Credentials) Server(ctx context.Context, raw net.Conn, hosts []string) 
 	configure := func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		diverges = c.diverges(hello.SupportedProtos)
 		begun = true
+		if len(hello.SupportedProtos) == 0 {
+			return nil, ErrNoALPN
+		}
 		config := &tls.Config{MinVersion: tls.VersionTLS13, ClientAuth: tls.RequireAnyClientCert, SessionTicketsDisabled: true}
 		config.DynamicRecordSizingDisabled = fullRecords
 		s, f := c.shared(hello.SupportedProtos...), files{}
@@ -231,16 +218,13 @@ func (c *Credentials) Server(ctx context.Context, raw net.Conn, hosts []string) 
 		}
 		config.VerifyConnection = func(state tls.ConnectionState) error {
 			refused = c.verifyClient(conn, s, f, state, hosts)
-			if state.NegotiatedProtocol == "" {
-				return refused // an earlier release reads no reply, but logs the alert
-			}
-			return nil
+			return nil // the reply says why
 		}
 		return config, nil
 	}
 	conn.Conn = tls.Server(raw, &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: configure})
 	err := conn.HandshakeContext(ctx)
-	if err == nil && conn.ConnectionState().NegotiatedProtocol != "" {
+	if err == nil {
 		_, err = conn.Write(reply(refused, diverges))
 	}
 	switch {

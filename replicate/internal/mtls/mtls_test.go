@@ -11,7 +11,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"io"
 	"math/big"
 	"net"
 	"os"
@@ -312,53 +311,25 @@ func TestConnectionsAreForgotten(t *testing.T) {
 	}
 }
 
-// earlier is the configuration of releases before ALPN, for both sides.
-func earlier(n *node) *tls.Config {
+func TestPeerWithoutALPNIsRefused(t *testing.T) {
+	ca := newCA()
+	n := newNode(t, ca.issue(nil), ca, secretA)
 	f := n.current()
-	return &tls.Config{
+	peer := &tls.Config{
 		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{f.own.Certificate}, RootCAs: f.roots, ClientCAs: f.roots,
 		ClientAuth: tls.RequireAndVerifyClientCert, SessionTicketsDisabled: true, ServerName: "node", Time: n.opts.Now,
 	}
-}
-
-func TestEarlierRelease(t *testing.T) {
-	ca := newCA()
-	old := earlier(newNode(t, ca.issue(nil), ca))
-	talk := func(conn *tls.Conn) {
-		_, _ = conn.Write([]byte("raft"))
+	shake := func(conn *tls.Conn) {
+		_ = conn.Handshake()
 		_ = conn.CloseWrite()
 	}
-	for own, want := range map[*signed]string{ca.issue(nil): "", newCA().issue(nil): "unknown certificate authority"} {
-		n := newNode(t, own, ca, secretA)
-		dialed, accepted := pipe(t)
-		go talk(tls.Server(accepted, old)) // ends with the connection
-		conn := must(n.Client(t.Context(), dialed, "node"))
-		refused := errors.New("no answer")
-		conn.Answered = func(r *Refusal) {
-			refused = nil
-			if r != nil {
-				refused = r
-			}
-		}
-		got, _ := io.ReadAll(conn)
-		says(t, "as the client", refused, want)
-		if conn.Confirmed || (string(got) == "raft") != (want == "") {
-			t.Errorf("as the client: %q, confirmed: %v", got, conn.Confirmed)
-		}
-	}
-
 	dialed, accepted := pipe(t)
-	client := tls.Client(dialed, old)
-	go talk(client) // ends with the connection
-	conn := must(newNode(t, ca.issue(nil), ca, secretA).Server(t.Context(), accepted, []string{"node"}))
-	got := must(io.ReadAll(conn))
-	_ = conn.Close()
-	if back, _ := io.ReadAll(client); string(got) != "raft" || len(back) > 0 {
-		t.Errorf("as the server: read %q, and sent %q", got, back)
-	}
+	go shake(tls.Server(accepted, peer)) // ends with the connection
+	_, err := n.Client(t.Context(), dialed, "node")
+	says(t, "as the client", err, ErrNoALPN.Error())
 
 	dialed, accepted = pipe(t)
-	go talk(tls.Client(dialed, old)) // ends with the connection
-	_, err := newNode(t, nil, nil, secretA).Server(t.Context(), accepted, []string{"node"})
-	says(t, "as a server without files", err, "does not have the secret")
+	go shake(tls.Client(dialed, peer)) // ends with the connection
+	_, err = n.Server(t.Context(), accepted, []string{"node"})
+	says(t, "as the server", err, ErrNoALPN.Error())
 }

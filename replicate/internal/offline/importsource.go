@@ -14,7 +14,7 @@ import (
 )
 
 // Import retires its source by giving FORMAT a version that no release reads. A marker file would not stop the program that is being
-// replaced, since earlier releases ignore unknown files. And they would take a missing FORMAT for corruption, which Repair undoes.
+// replaced, since a broker ignores unknown files. And it would take a missing FORMAT for corruption, which Repair undoes.
 const (
 	retiredFormat  = "bourse log, format 9999\n"
 	originalFormat = datadir.LogFormatFile + ".imported"

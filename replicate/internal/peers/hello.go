@@ -35,7 +35,7 @@ type Hello struct {
 	Features []string `json:",omitempty"`
 	Space    SpaceReport
 	Disk     DiskReport   `json:",omitzero"`
-	Clock    *ClockReport `json:",omitempty"` // nil from an earlier release
+	Clock    *ClockReport `json:",omitempty"` // nil from Replace
 	Loss     LossReport
 	Progress ProgressReport
 	Transfer TransferReport `json:",omitzero"`
@@ -43,13 +43,13 @@ type Hello struct {
 	Leased   bool           `json:",omitempty"` // its broker has a lease
 	Leads    []LedGroup     `json:",omitempty"`
 	Beats    []Heartbeat    `json:",omitempty"`
-	Links    *LinkReport    `json:",omitempty"` // nil from a release that knows neither relays nor keep-alives
+	Links    *LinkReport    `json:",omitempty"`
 
 	Landmarks []Landmark `json:",omitempty"`
 
 	Overfull []model.QueueID `json:",omitempty"` // its long queues, while it is at its memory limit
 
-	Finished bool `json:",omitempty"` // it is stopping, and has nothing more to commit; never set by an earlier release
+	Finished bool `json:",omitempty"` // it is stopping, and has nothing more to commit
 
 	Refusal *Refusal `json:",omitempty"` // in an answer: why the sender exchanges no Raft messages with the receiver
 }
@@ -146,7 +146,7 @@ type ProgressReport struct {
 
 	Definitions string `json:",omitempty"` // see Node.SetDefinitions
 
-	Jobs []model.JobProblem `json:",omitempty"` // of its broker and the clients of that; from engine.FeatureTaggedState on
+	Jobs []model.JobProblem `json:",omitempty"` // of its broker and the clients of that
 }
 
 // ReportedProblem is a problem in a hello.
@@ -190,7 +190,7 @@ const (
 	// RequiredMark precedes the name of a feature in Hello.Features if the sender requires that feature of all members.
 	RequiredMark = "!"
 
-	// HoldMark is among Hello.Features if the sender has Config.HoldFeatures. Earlier releases take it for a feature that they lack.
+	// HoldMark is among Hello.Features if the sender has Config.HoldFeatures.
 	HoldMark = "hold"
 )
 
@@ -210,4 +210,10 @@ func Refuse(kind problems.Kind, format string, args ...any) *Refusal {
 // RefuseAbout returns a refusal that concerns one member, whichever node reports it.
 func RefuseAbout(kind problems.Kind, node uint64, format string, args ...any) *Refusal {
 	return &Refusal{Kind: kind, Node: node, Text: fmt.Sprintf(format, args...)}
+}
+
+// RefuseTooOld returns the refusal of a member that lacks what every node needs: hellos, ALPN, or a feature of the baseline.
+func RefuseTooOld(node uint64, name string) *Refusal {
+	return RefuseAbout(problems.OldRelease, node,
+		"node %s is refused: its release is too old for a rolling upgrade. Stop all nodes, upgrade them, and start them again", name)
 }

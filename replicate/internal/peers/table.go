@@ -12,19 +12,18 @@ type Contact int
 
 const (
 	Untried Contact = iota // no attempt has ended yet
-	Up                     // it answers pings, or runs an earlier release and accepts connections
+	Up                     // it answers pings
 	Gone                   // its connections have closed and its port refuses new ones, so its process has ended
 	Silent                 // it does not answer, or its name does not resolve: a dead machine, a partition or a pause
-	Refused                // something answers there, but TLS fails or its settings do not match
+	Refused                // something answers there, but TLS fails, it sends no hello, or its settings do not match
 )
 
 // View is what this node knows about another member.
 type View struct {
-	Node           uint64
-	Address        string // where it is dialed now
-	Via            uint64 // the member through which it is dialed; 0 for the direct path
-	Contact        Contact
-	EarlierRelease bool // it runs a release that sends no hello
+	Node    uint64
+	Address string // where it is dialed now
+	Via     uint64 // the member through which it is dialed; 0 for the direct path
+	Contact Contact
 	// Hello is the member's last hello with matching settings, even if package fencing refused it. It is nil if there was none since the
 	// start, and is never modified.
 	Hello   *Hello
@@ -133,21 +132,21 @@ func (v View) Exchanges() bool { return v.Contact == Up && v.Refusal == nil }
 
 // Serves reports whether the member exchanges Raft messages, and its disk lets it act on them.
 func (v View) Serves() bool {
-	return v.Exchanges() && (v.EarlierRelease || v.Hello == nil || v.Hello.Disk.State != diskhealth.Hung)
+	return v.Exchanges() && (v.Hello == nil || v.Hello.Disk.State != diskhealth.Hung)
 }
 
 // IsHeld reports whether Raft messages wait until one of the two nodes may vote.
 func (v View) IsHeld() bool { return v.Refusal != nil && v.Refusal.Kind == Held }
 
-// IsRelayable reports whether the member can be the next hop of a relayed connection: it answers on the direct path, its release knows
-// relays, and at most its right to vote is still open.
+// IsRelayable reports whether the member can be the next hop of a relayed connection: it answers on the direct path, and at most its
+// right to vote is still open.
 func (v View) IsRelayable() bool {
 	return v.Contact == Up && v.Via == 0 && v.Hello != nil && v.Hello.Links != nil && (v.Refusal == nil || v.IsHeld())
 }
 
 // AcceptedHello returns the hello of a member that is up and exchanges Raft messages with this node, or nil.
 func (v View) AcceptedHello() *Hello {
-	if v.Contact != Up || v.Refusal != nil || v.EarlierRelease {
+	if v.Contact != Up || v.Refusal != nil {
 		return nil
 	}
 	return v.Hello

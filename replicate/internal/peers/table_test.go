@@ -39,7 +39,6 @@ func TestHelloCountsOnlyWhileMessagesFlow(t *testing.T) {
 	h := new(Hello)
 	require.Same(t, h, View{Contact: Up, Hello: h}.AcceptedHello())
 	require.Nil(t, View{Contact: Silent, Hello: h}.AcceptedHello())
-	require.Nil(t, View{Contact: Up, Hello: h, EarlierRelease: true}.AcceptedHello())
 	held := View{Contact: Up, Hello: h, Refusal: Refuse(Held, "not yet")}
 	require.Nil(t, held.AcceptedHello())
 	require.False(t, held.Exchanges())

@@ -61,7 +61,7 @@ type Policy struct {
 	ClusterMoves int           // moves in flight in all; default 8
 }
 
-// DefaultGroups returns the number of groups for an older cluster of so many nodes. With three replicas a node has 24 groups: enough to
+// DefaultGroups returns the number of groups for so many nodes, as in Node.Groups. With three replicas a node has 24 groups: enough to
 // balance in steps of 4%, and fewer than the 32 of a small cluster, so that an idle node costs no more in a large one.
 func DefaultGroups(nodes int) int { return max(32, 8*min(nodes, MaxNodes)) }
 

@@ -12,7 +12,7 @@ import (
 // The number identifies a session or a query. A later release may add verbs, which an earlier one ignores.
 const (
 	// From the proxy.
-	verbOpen    = 1 // replaces the session. Payload: session, stream, last sequence answered, commands seen; perhaps the incarnation
+	verbOpen    = 1 // replaces the session. Payload: session, stream, last sequence answered, commands seen, incarnation
 	verbClose   = 2
 	verbBatch   = 3 // a Raft entry to propose
 	verbAsk     = 4 // commands seen, and a query for the machine

@@ -92,10 +92,7 @@ func (c *serverConn) openSession(m message, in *wire.Reader) {
 		server: c.env.Server(m.groupID), conn: c, number: m.number,
 		machineSession: uint32(in.Uvarint()), stream: in.Uvarint(), answered: in.Uvarint(), seen: in.Uvarint(),
 	}
-	incarnation := uint64(0)
-	if in.Len() > 0 { // earlier releases send none
-		incarnation = in.Uvarint()
-	}
+	incarnation := in.Uvarint()
 	if s.server == nil || m.groupID == 1 || !c.env.Cluster.Placed() || incarnation != c.env.Cluster.GroupLayout(m.groupID).Incarnation() {
 		c.out.send(verbEnded, m.groupID, m.number, nil, nil)
 		return

@@ -114,7 +114,7 @@ func (m *mover) yield(voters []layout.Slot) bool {
 	return true
 }
 
-// hasLease reports whether the node of a slot says that it has a lease. An earlier release never does.
+// hasLease reports whether the node of a slot says that it has a lease.
 func (m *mover) hasLease(s layout.Slot) bool {
 	h := m.env.Peers.View(s.Node).AcceptedHello()
 	return h != nil && h.Leased

@@ -29,7 +29,7 @@
 // slower than its disk, when it also stores the entries of other groups, or when the load is so heavy that only throughput matters.
 //
 // Nothing here changes what is fsynced before an answer, a vote or a commit. Proposals are only delayed or take another way, and a log
-// copes with any that are lost or overtaken. Earlier releases ignore the marks of this package, and no leader waits for their nodes.
+// copes with any that are lost or overtaken. A node with a Pebble store sets no marks, and no leader waits for it.
 //
 // # Goroutines and locks
 //

@@ -102,7 +102,7 @@ func (n *node) ready(from uint64) {
 func TestARoundWaitsForItsFollowers(t *testing.T) {
 	onSlowNode(t, func(t *testing.T, n *node) {
 		require.False(t, n.propose(2, markPaced, 'a'))
-		require.False(t, n.propose(3, 0, 'b'), "an earlier release, which never says that it is ready")
+		require.False(t, n.propose(3, 0, 'b'), "a node that never says that it is ready")
 		n.store(fsync, n.lead(groupID, 1))
 		require.True(t, n.propose(3, 0, 'c'))
 		time.AfterFunc(fsync/10, func() {

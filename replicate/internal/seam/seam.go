@@ -46,7 +46,7 @@ type Seams struct {
 
 // Raft changes how a node uses Dragonboat. Each function may be nil.
 type Raft struct {
-	// HostConfig may change the settings of the node's NodeHost. Without a TransportFactory the node stands in for an earlier release.
+	// HostConfig may change the settings of the node's NodeHost.
 	HostConfig func(*config.NodeHostConfig)
 
 	// ReplicaConfig may change the settings of each replica before it starts.
@@ -58,7 +58,7 @@ type Raft struct {
 	// BusyCommands is how many commands must be in flight for the node to send in rounds.
 	BusyCommands int
 
-	// Steps wraps the pacer, which watches the steps of Dragonboat. A node whose pacer sees no step does not pace, like an earlier release.
+	// Steps wraps the pacer, which watches the steps of Dragonboat. A node whose pacer sees no step does not pace, as with Pebble.
 	Steps func(pacer raftlog.StepObserver) raftlog.StepObserver
 }
 
@@ -79,10 +79,10 @@ type Behaviour struct {
 	// Deaf reports whether the node must drop all incoming Raft messages.
 	Deaf func() bool
 
-	// NoBlocks turns incremental catch-up off, as in an earlier release.
+	// NoBlocks turns incremental catch-up off, as on a node with a Pebble store.
 	NoBlocks bool
 
-	// SendsUnverified makes the node send its snapshots as they are, as in an earlier release.
+	// SendsUnverified makes the node send its snapshots as they are, so that a test reaches the receiver's check.
 	SendsUnverified bool
 }
 

@@ -25,7 +25,7 @@ type Inbound interface {
 	Context() context.Context
 	TransportClosed() <-chan struct{}
 	Flows() bool
-	SentBy(replica, deployment uint64) error
+	SentBy(replica uint64) error
 	AnswerOffer(has uint64) error
 	PassChunk(chunk pb.Chunk) bool
 }
@@ -64,7 +64,7 @@ func (c *receiver) Offered(body []byte) error {
 	if !ok || c.incoming != nil || !c.t.Report().Blocks {
 		return transport.ErrBadFrame
 	}
-	if err := c.conn.SentBy(o.from, 0); err != nil {
+	if err := c.conn.SentBy(o.from); err != nil {
 		return err
 	}
 	replica := c.t.env.Groups.Replica(o.groupID)

@@ -28,8 +28,8 @@ type Outbound interface {
 }
 
 // sender sends a snapshot to another node. If the snapshot only refers to its bodies, the sender reads them from the log. It sends the
-// bodies that the receiver lacks ahead of the snapshot (see protocol.go). An earlier release instead gets all bodies, as an additional
-// file.
+// bodies that the receiver lacks ahead of the snapshot (see protocol.go). A node with a Pebble store instead gets all bodies, as an
+// additional file.
 type sender struct {
 	t       *Service
 	conn    Outbound

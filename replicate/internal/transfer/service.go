@@ -50,10 +50,10 @@ type Env struct {
 	// Corrupt is told that the snapshot of a group on this node is corrupt, and must not block.
 	Corrupt func(groupID uint64, cause error)
 
-	// NoBlocks turns incremental catch-up off, so that the node behaves like one of an earlier release.
+	// NoBlocks turns incremental catch-up off, so that the node behaves like one with a Pebble store.
 	NoBlocks bool
 
-	// SendsUnverified makes the node send its snapshots as they are, like one of an earlier release.
+	// SendsUnverified makes the node send its snapshots as they are, so that a test reaches the receiver's check.
 	SendsUnverified bool
 }
 

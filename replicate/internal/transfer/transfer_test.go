@@ -112,9 +112,9 @@ type link struct {
 	receiver transport.SnapshotReceiver
 	has      uint64
 
-	earlierRelease bool   // the receiver takes no blocks
-	breaks         bool   // the connection breaks before Dragonboat's chunks
-	file           []byte // of bodies, as an earlier release gets it
+	pebbleStore bool   // the receiver takes no blocks
+	breaks      bool   // the connection breaks before Dragonboat's chunks
+	file        []byte // of bodies, as a node with a Pebble store gets it
 }
 
 func linkTo(n *fakeNode) *link {
@@ -128,8 +128,8 @@ func (l *link) NodeName() string                 { return "other" }
 func (l *link) Context() context.Context         { return l.to.Context() }
 func (l *link) TransportClosed() <-chan struct{} { return nil }
 func (l *link) Flows() bool                      { return true }
-func (l *link) SentBy(_, _ uint64) error         { return nil }
-func (l *link) TakesBlocks() bool                { return !l.earlierRelease }
+func (l *link) SentBy(uint64) error              { return nil }
+func (l *link) TakesBlocks() bool                { return !l.pebbleStore }
 func (l *link) Close()                           { l.receiver.Close() }
 
 func (l *link) Offer(body []byte) (uint64, error) {
@@ -150,7 +150,7 @@ func (l *link) WriteChunk(chunk *pb.Chunk) error {
 	switch {
 	case l.breaks:
 		return transport.ErrNoFlow
-	case l.earlierRelease:
+	case l.pebbleStore:
 		if chunk.HasFileInfo {
 			l.file = append(l.file, chunk.Data...)
 		}
@@ -216,9 +216,9 @@ func TestAllBodiesAreSentAfterOneWasMissing(t *testing.T) {
 	leader.Equal("[2 3 5]", received)
 }
 
-func TestEarlierReleaseGetsAFileOfAllBodies(t *testing.T) {
+func TestPebbleStoreGetsAFileOfAllBodies(t *testing.T) {
 	leader, l := newLeader(t), linkTo(newFakeNode(t, 2, 3))
-	l.earlierRelease = true
+	l.pebbleStore = true
 	leader.OK(leader.send(l, 6))
 	path := filepath.Join(t.TempDir(), "bodies")
 	leader.OK(os.WriteFile(path, l.file, 0o600))

@@ -12,8 +12,8 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/snapshotfile"
 )
 
-// Both ends verify a snapshot while it passes. The sender does so to find the corruption on its own disk, and to spare receivers of an
-// earlier release. The receiver does so because senders of an earlier release do not.
+// Dragonboat ends the process if it is given a corrupt snapshot. So both ends verify a snapshot while it passes: the sender to find the
+// corruption on its own disk, and the receiver so that its life does not depend on the sender.
 
 // errNoFirstChunk is the error for chunks that no node sends.
 var errNoFirstChunk = errors.New("the snapshot does not begin with a header")

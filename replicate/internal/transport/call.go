@@ -36,7 +36,7 @@ type Reply struct {
 	Failure string             `json:",omitempty"` // why Apply or CatchUp has failed
 
 	membership.Naming
-	Standing *membership.Standing `json:",omitempty"` // nil from a Seeker, and from an earlier release
+	Standing *membership.Standing `json:",omitempty"` // nil from a Seeker
 
 	Inspected json.RawMessage `json:",omitempty"` // see Call.Inspect
 }
@@ -67,10 +67,8 @@ func (t *Transport) Call(ctx context.Context, address string, c Call) (r Reply, 
 		return err
 	})
 	switch {
-	case isAlert(err):
-		return r, t.tlsError(0, address, err)
 	case hungUp(err), errors.Is(err, errCloseFrame):
-		return r, errors.New("it closes the connection: it is stopping, runs an earlier release, or differs in InsecureLoopback")
+		return r, errors.New("it closes the connection: it is stopping, its release is too old, or it differs in InsecureLoopback")
 	case err != nil:
 		return r, err
 	case kind != frameCall || json.Unmarshal(body, &r) != nil || !r.wellFormed():

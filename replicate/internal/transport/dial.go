@@ -40,7 +40,7 @@ type outbound struct {
 	drop    func()
 	scope   *scope
 	address string
-	answer  *peers.Hello   // to the first hello; nil if the node runs an earlier release
+	answer  *peers.Hello   // to the first hello
 	refusal *peers.Refusal // why the connection must carry no Raft messages
 
 	alive   atomic.Bool       // a frame has come since withSilenceTimeout last looked
@@ -151,6 +151,9 @@ func (t *Transport) tlsError(node uint64, address string, err error) error {
 	if node != 0 {
 		name = "node " + t.name(node)
 	}
+	if errors.Is(err, mtls.ErrNoALPN) && node != 0 {
+		return wrongPeerError{peers.RefuseTooOld(node, t.name(node))}
+	}
 	why := peers.Refuse(problems.Certificate, "TLS from node %s to %s at %q fails: %v", t.name(t.env.NodeID), name, address, err)
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
 		why.Text += ". Correct the address in " + map[bool]string{false: "Config.Members", true: "Config.Join"}[t.env.Joins] +
@@ -182,8 +185,6 @@ func (t *Transport) dialWithHello(r *remote, address string, scope *scope) (*out
 		err = write(l.conn, opening)
 		if err == nil {
 			l.answer, err = l.readAnswer()
-		} else if _, alert := l.readAnswer(); isAlert(alert) {
-			err = alert
 		}
 		return err
 	})
@@ -193,20 +194,12 @@ func (t *Transport) dialWithHello(r *remote, address string, scope *scope) (*out
 	switch {
 	case err == nil:
 		answered(l.answer)
-		if scope.watched && l.answer.Links != nil {
+		if scope.watched {
 			l.keepAlive(r)
 		}
 		return l, nil
-	case errors.Is(err, errCloseFrame): // only an earlier release replies so; a node that stops just closes the connection
-		l.drop()
-		why := t.acceptEarlierRelease(r, scope, address)
-		l, err = t.dialBare(r.node, address, scope)
-		if err == nil {
-			l.refusal = why
-		}
-		return l, err
-	case isAlert(err): // an earlier release refuses a certificate only after the handshake
-		err = t.tlsError(r.node, address, err)
+	case errors.Is(err, errCloseFrame): // see opening; a node that stops just closes the connection
+		err = wrongPeerError{peers.RefuseTooOld(r.node, t.name(r.node))}
 	case errors.Is(err, ErrBadFrame):
 		err = wrongPeerError{peers.Refuse(problems.OtherMembers,
 			"what answers at %q, the address of node %s, is no node, or differs from node %s in InsecureLoopback. Correct "+

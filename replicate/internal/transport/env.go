@@ -79,12 +79,6 @@ type Gate interface {
 	// answered says that the hello came from the address at which this node dials the member.
 	Judge(h *peers.Hello, answered bool) *peers.Refusal
 
-	// JudgeEarlier is Judge for a connection with a member of an earlier release, which sends no hello.
-	JudgeEarlier(node uint64) *peers.Refusal
-
-	// Overhear is given the Raft messages from a member of an earlier release that the transport drops.
-	Overhear(node uint64, all []pb.Message)
-
 	// Carries reports whether Raft messages may flow to and from a member now. It is asked for each batch, and must not block.
 	Carries(node uint64) bool
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"log/slog"
+	"slices"
 	"testing"
 	"time"
 
@@ -81,8 +82,6 @@ type openGate struct{}
 
 func (openGate) Claim() identity.Claim                   { return identity.Claim{} }
 func (openGate) Judge(*peers.Hello, bool) *peers.Refusal { return nil }
-func (openGate) JudgeEarlier(uint64) *peers.Refusal      { return nil }
-func (openGate) Overhear(uint64, []pb.Message)           {}
 func (openGate) Carries(uint64) bool                     { return true }
 
 // rawTransport returns a transport without Raft, and the batches that it receives.
@@ -110,7 +109,7 @@ func pinging(t *testing.T, cfg nodeConfig) (*Transport, <-chan pb.MessageBatch) 
 	return tr, got
 }
 
-// listening returns a transport that dials nobody. It is node 3, and takes numbered batches without a hello.
+// listening returns a transport that dials nobody. It is node 3.
 func listening(t *testing.T, cfg nodeConfig) (*Transport, <-chan pb.MessageBatch) {
 	cfg.Cluster = ""
 	cfg.NodeID = 3
@@ -121,6 +120,13 @@ func listening(t *testing.T, cfg nodeConfig) (*Transport, <-chan pb.MessageBatch
 		t.Fatal(err)
 	}
 	return tr, got
+}
+
+// afterHello returns the bytes with which a member opens a connection to a transport, and sends a batch.
+func afterHello(to *Transport, member uint64, out *frames, b pb.MessageBatch) []byte {
+	members := to.env.Cluster.Members()
+	opening := to.opening(out, peers.Hello{Node: member, Members: members, Address: members[member], Start: 1, To: to.env.NodeID})
+	return slices.Concat(opening, out.encode(frameMessages, &b, b.SizeUpperLimit()))
 }
 
 func numbered(n uint64, size int) pb.MessageBatch {

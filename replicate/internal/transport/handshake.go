@@ -67,9 +67,8 @@ func (t *Transport) SendHellos() {
 	}
 }
 
-// opening returns the first bytes of a connection: the hello as the source address of a batch without messages, and a close frame. An
-// earlier release accepts both without a warning, and echoes the close frame. So it is recognized by that reply, and never by a connection
-// that merely ends.
+// opening returns the first bytes of a connection: the hello as the source address of a batch without messages, and a close frame. The
+// receiver insists on both. A release that knows no hello echoes the close frame, which tells it from a node that is stopping.
 func (t *Transport) opening(out *frames, h peers.Hello) []byte {
 	batch := pb.MessageBatch{
 		DeploymentId: t.env.DeploymentID, BinVer: raftio.TransportBinVersion, SourceAddress: openingMark + string(padded(&h)),

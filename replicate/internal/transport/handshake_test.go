@@ -12,8 +12,9 @@ import (
 	"testing"
 
 	"github.com/lni/dragonboat/v4"
-	pb "github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 	"github.com/boursemq/bourse/replicate/internal/rafthost"
@@ -120,53 +121,71 @@ func testStrangerLeavesMemberAlone(t *testing.T) {
 	awaitNoProblems(t, one)
 }
 
-// A node with Dragonboat's transport stands for the earlier releases: like them, it returns a close frame and knows no hello.
-func TestEarlierReleaseIsRecognised(t *testing.T) {
+// Dragonboat's own transport knows neither hellos nor ALPN.
+func TestNodeWithoutAHelloIsRefused(t *testing.T) {
 	t.Parallel()
-	c, l := newTrioConfig(t), testkit.Check(t)
-	one, _ := pinging(t, c.cfgs[0])
-	for range 20 { // a new node that stops, at any point of the exchange, is never taken for one
-		two, _ := pinging(t, c.cfgs[1])
-		one.SendHellos()
-		_ = two.Close()
-		l.Equal("false", one.env.Peers.View(2).EarlierRelease)
+	for _, how := range []string{"plain", "TLS"} {
+		t.Run(how, func(t *testing.T) {
+			c, l, log := newTrioConfig(t), testkit.Check(t), new(testkit.Log)
+			hc := rafthost.HostConfig(c.cfgs[1].Cluster, c.cfgs[1].Dir, c.cfgs[1].RaftAddress, c.cfgs[1].RTT)
+			if how == "TLS" {
+				c.secure(t)
+				hc.MutualTLS = true
+				hc.CAFile = c.cfgs[1].CAFile
+				hc.CertFile = c.cfgs[1].CertFile
+				hc.KeyFile = c.cfgs[1].KeyFile
+			}
+			c.cfgs[0].Logger = log.Logger()
+			one, _ := pinging(t, c.cfgs[0])
+			const remedy = "node 2 is refused: its release is too old for a rolling upgrade. Stop all nodes"
+			for range 20 { // a node that stops, at any point of the exchange, is never taken for one
+				two, _ := pinging(t, c.cfgs[1])
+				one.SendHellos()
+				_ = two.Close()
+			}
+			l.Equal("false", log.Has(remedy))
+
+			rafthost.BridgeLogger(slog.New(slog.DiscardHandler))
+			old, err := dragonboat.NewNodeHost(hc)
+			l.OK(err)
+			awaitContact(t, one, 2, peers.Refused)
+			l.Equal("true true false", complainsOf(one, problems.OldRelease, remedy), log.Has(remedy), one.Flows(2))
+			old.Close()
+			pinging(t, c.cfgs[1])
+			awaitContact(t, one, 2, peers.Up)
+			awaitNoProblems(t, one)
+		})
 	}
-	hc := rafthost.HostConfig(c.cfgs[1].Cluster, c.cfgs[1].Dir, c.cfgs[1].RaftAddress, c.cfgs[1].RTT)
-	rafthost.BridgeLogger(slog.New(slog.DiscardHandler))
-	old, err := dragonboat.NewNodeHost(hc)
-	l.OK(err)
-	testkit.Until(t, "it is an earlier release", func() bool {
-		v := one.env.Peers.View(2)
-		return v.EarlierRelease && v.Contact == peers.Up
-	})
-	first := one.env.Peers.View(2).Heard
-	testkit.Until(t, "it is pinged", func() bool { return one.env.Peers.View(2).Heard.After(first) })
-	old.Close()
-	awaitContact(t, one, 2, peers.Gone)
-	pinging(t, c.cfgs[1])
-	testkit.Until(t, "it is upgraded", func() bool { v := one.env.Peers.View(2); return !v.EarlierRelease && v.Hello != nil })
 }
 
-func TestEarlierReleaseOfOtherClusterIsNamed(t *testing.T) {
+func TestNothingIsTakenWithoutAHello(t *testing.T) {
 	c, l := newTrioConfig(t), testkit.Check(t)
+	c.cfgs[0].handler = admitsNobody{}
 	to, got := listening(t, c.cfgs[0])
-	for text, change := range map[string]func(*pb.MessageBatch){
-		"Config.Cluster is not": func(b *pb.MessageBatch) { b.DeploymentId++ },
-		"with the id 9":         func(b *pb.MessageBatch) { b.Requests[0].From = 9 },
-		`at "elsewhere:1"`:      func(b *pb.MessageBatch) { b.SourceAddress = "elsewhere:1" },
-	} {
-		b := numbered(1, 1)
-		change(&b)
+	answerTo := func(frame []byte) string {
 		conn, err := net.Dial("tcp", to.env.Address)
 		l.OK(err)
-		l.OK(write(conn, (&frames{checksummed: true}).encode(frameMessages, &b, b.SizeUpperLimit())))
-		testkit.Until(t, text, func() bool {
-			return complainsOf(to, problems.OtherCluster, text) || complainsOf(to, problems.OtherMembers, text)
-		})
-		_ = conn.Close()
+		defer conn.Close()
+		l.OK(write(conn, frame))
+		_, body, _ := (&frames{checksummed: true}).read(conn)
+		return string(body)
 	}
+	out, b := &frames{checksummed: true}, numbered(1, 1)
+	answerTo(append(out.encode(frameMessages, &b, b.SizeUpperLimit()), closeFrame...))
 	l.Equal("0", len(got))
+
+	request := out.encodeBytes(frameReplace, wire.AppendUint64(nil, to.env.DeploymentID), datadir.Owner{Node: 1, Replica: 1}.Encode())
+	l.Equal("true", strings.Contains(answerTo(request), "Stop all nodes"))
 }
+
+// admitsNobody is a Handler that panics at any request.
+type admitsNobody struct{ Handler }
+
+func (admitsNobody) ReceiveSnapshots(*Inbound) SnapshotReceiver { return noSnapshots{} }
+
+type noSnapshots struct{ SnapshotReceiver }
+
+func (noSnapshots) Close() {}
 
 func TestAnswerIsLimited(t *testing.T) {
 	c, l := newTrioConfig(t), testkit.Check(t)

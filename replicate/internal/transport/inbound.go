@@ -26,8 +26,8 @@ type Inbound struct {
 	relayed   bool // it comes through a relay
 	reader    *bufio.Reader
 	scope     *scope
-	from      *remote          // nil until the first frame
-	hello     *peers.Hello     // the latest; nil if the node runs an earlier release
+	from      *remote          // nil until the first hello
+	hello     *peers.Hello     // the latest; nil until the first
 	refusal   *peers.Refusal   // why this node has refused that hello; nil if it has accepted it
 	snapshots SnapshotReceiver // nil if the transport has no handler
 	tunnel    TunnelEnd        // nil unless the connection is a tunnel
@@ -145,7 +145,7 @@ func (c *Inbound) next() error {
 			return write(c.conn, c.in.encodeBytes(framePing, nil, nil))
 		}
 	case frameReplace: // also after a refusal by the Gate, since that is how a refused node rejoins
-		if c.t.serveReadmission(c.acceptedConn, body) {
+		if c.serveReadmission(body) {
 			return ErrRejected
 		}
 	}
@@ -238,32 +238,14 @@ func (c *Inbound) withKeepAlive(f func()) {
 	}
 }
 
-// SentBy checks that a replica belongs to the node on the other end. On a connection without a hello, the first replica identifies that
-// node.
-func (c *Inbound) SentBy(replica, deployment uint64) error {
-	t := c.t
-	node := t.env.Cluster.NodeOf(replica)
-	if c.from != nil {
-		if node != c.from.node {
-			return ErrBadFrame
-		}
-		return nil
-	}
-	why := t.mismatchEarlier(replica, deployment)
-	if why == nil && !c.is(node) {
-		why = peers.Refuse(problems.Certificate,
-			"a process sends Raft messages as node %s, but its certificate is not valid for that node. Give node %[1]s a certificate "+
-				"for the host of its RaftAddress", c.t.name(node))
-	}
-	if why != nil {
-		t.ReportRefusal(why, 0)
+// SentBy checks that a replica belongs to the node on the other end.
+func (c *Inbound) SentBy(replica uint64) error {
+	switch {
+	case c.from == nil: // it has sent no hello; if it is a member, the pings report that
 		return ErrRejected
+	case c.t.env.Cluster.NodeOf(replica) != c.from.node:
+		return ErrBadFrame
 	}
-	c.from = t.remotes()[node]
-	if c.from == nil || t.acceptEarlierRelease(c.from, c.scope, "") != nil {
-		return ErrRejected
-	}
-	t.pingIfStale(c.from)
 	return nil
 }
 
@@ -277,21 +259,12 @@ func (c *Inbound) deliver(batch pb.MessageBatch) error {
 	if len(batch.Requests) == 0 {
 		return nil
 	}
-	if c.hello == nil && batch.DeploymentId == t.env.DeploymentID {
-		if why := t.earlierAddressMismatch(t.env.Cluster.NodeOf(batch.Requests[0].From), batch.SourceAddress); why != nil {
-			t.ReportRefusal(why, 0)
-			return ErrRejected
-		}
-	}
 	for i := range batch.Requests {
-		if err := c.SentBy(batch.Requests[i].From, batch.DeploymentId); err != nil {
+		if err := c.SentBy(batch.Requests[i].From); err != nil {
 			return err
 		}
 	}
 	if !c.Flows() {
-		if c.hello == nil {
-			t.env.Gate.Overhear(c.from.node, batch.Requests)
-		}
 		return nil
 	}
 	batch.SourceAddress = t.env.Cluster.RaftAddresses()[c.from.node]

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/boursemq/bourse/replicate/internal/hostport"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/problems"
@@ -52,51 +51,6 @@ func (t *Transport) misdirected(from, meant, reached uint64, address string) *pe
 	return peers.Refuse(problems.OtherMembers,
 		"the address that node %s has for node %s leads to node %s at %q. Correct Config.Members of node %[1]s, or the DNS record",
 		t.name(from), t.name(meant), t.name(reached), address)
-}
-
-// mismatchEarlier is mismatch for a Raft message that has come without a hello.
-func (t *Transport) mismatchEarlier(replica, deployment uint64) *peers.Refusal {
-	switch node := t.env.Cluster.NodeOf(replica); {
-	case deployment != t.env.DeploymentID:
-		return peers.Refuse(problems.OtherCluster,
-			"a node of an earlier release, with the id %d, sends Raft messages but its Config.Cluster is not %.100q. Give all members "+
-				"the same name, or correct its Members", uint32(replica), t.env.ClusterName)
-	case node == 0:
-		return peers.Refuse(problems.OtherMembers,
-			"a node of an earlier release sends Raft messages with the id %d, which is not in Config.Members of node %s. Give all nodes "+
-				"the ids that the cluster was formed with", uint32(replica), t.name(t.env.NodeID))
-	case node == t.env.NodeID:
-		return peers.RefuseAbout(problems.DuplicateNode, node,
-			"a node of an earlier release has the NodeID %d too. Stop it, or correct its Config.NodeID", node)
-	}
-	return nil
-}
-
-// earlierAddressMismatch returns a refusal if a node of an earlier release sends from another address than the one by which this node's
-// Dragonboat knows it.
-func (t *Transport) earlierAddressMismatch(node uint64, address string) *peers.Refusal {
-	names := t.env.Cluster.ChosenRaftAddresses()
-	if t.env.Handler == nil {
-		names = t.env.Cluster.Members()
-	}
-	if names[node] == "" || names[node] == address {
-		return nil
-	}
-	return peers.Refuse(problems.OtherMembers,
-		"node %s runs an earlier release at %.300q, but node %s began with %q for it. Give all nodes the same Config.Members until "+
-			"all are upgraded", t.name(node), address, t.name(t.env.NodeID), names[node])
-}
-
-// movedUnknownToEarlier returns a refusal if this node has moved, since a member of an earlier release cannot learn the new address.
-// Otherwise it returns nil.
-func (t *Transport) movedUnknownToEarlier(node uint64) *peers.Refusal {
-	first := t.env.Cluster.RaftAddresses()[t.env.NodeID]
-	if hostport.Canonical(first) == hostport.Canonical(t.env.Address) {
-		return nil
-	}
-	return peers.Refuse(problems.OtherMembers,
-		"node %s has moved to %q, but node %s runs an earlier release, which goes on dialing %q. Upgrade node %[3]s, or move node "+
-			"%[1]s back", t.name(t.env.NodeID), t.env.Address, t.name(node), first)
 }
 
 // tableMismatch compares the member tables of two nodes, of which at least one has a table. It first adopts a newer table, so that this

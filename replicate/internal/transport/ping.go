@@ -11,7 +11,6 @@ import (
 const (
 	pingRTT                          = 5
 	minPingInterval, maxPingInterval = 50 * time.Millisecond, 500 * time.Millisecond
-	earlierPingInterval              = 500 * time.Millisecond // longer, since each such ping needs a new connection
 	// idlePingInterval is the shortest interval on a working connection. It can be long, because changes are sent at once, and a node
 	// counts as silent only after seconds.
 	idlePingInterval = 250 * time.Millisecond
@@ -83,16 +82,13 @@ func (t *Transport) pingOver(r *remote, address string, scope *scope) (pings int
 		return 0, err
 	}
 	l.watch()
-	defer func() { l.hangUpKeepScope() }()
+	defer l.hangUpKeepScope()
 	quick, lastHello := 0, time.Now()
 	for pings = 1; ; pings++ {
 		pause, hellos := t.pingIntervals()
 		poked, begin := r.poked, time.Now()
 		empty := hellos > pause && begin.Sub(lastHello) < hellos-pause && quick < quickPings && pings > 2 && t.Flows(r.node)
-		if l.answer == nil {
-			pause = earlierPingInterval
-			poked = nil
-		} else if quick >= quickPings {
+		if quick >= quickPings {
 			pause = minPingInterval
 			poked = nil
 		}
@@ -107,15 +103,12 @@ func (t *Transport) pingOver(r *remote, address string, scope *scope) (pings int
 		if time.Since(begin) > quickPause {
 			quick = 0
 		}
-		switch {
-		case l.answer == nil:
-			l, err = t.pingEarlierRelease(r, l)
-		case empty:
+		if empty {
 			_, err = t.exchange(r, l, framePing, nil)
 			if err == nil {
 				t.env.Peers.Touch(r.node)
 			}
-		default:
+		} else {
 			err = t.ping(r, l)
 			lastHello = time.Now()
 		}
@@ -167,27 +160,6 @@ func (t *Transport) exchange(r *remote, l *outbound, kind uint16, body []byte) (
 
 // pong stands for the answer to a framePing.
 var pong = new(peers.Hello)
-
-// pingEarlierRelease pings a node of an earlier release, which only echoes a close frame and then closes the connection. It returns the
-// connection for the next ping. That connection is opened first, so that a machine cannot vanish and return at another IP address unnoticed
-// between two connections.
-func (t *Transport) pingEarlierRelease(r *remote, old *outbound) (*outbound, error) {
-	l, err := t.dialWithHello(r, old.address, old.scope)
-	if err != nil {
-		return old, err
-	}
-	l.watch()
-	defer old.hangUpKeepScope()
-	err = old.withSilenceTimeout(func() error {
-		_ = write(old.conn, closeFrame)
-		<-old.ended
-		return nil
-	})
-	if l.answer != nil { // it was upgraded, and the old connection says nothing about the new process
-		return l, nil
-	}
-	return l, err
-}
 
 // search tries the other addresses of a member while that member does not answer on the direct path. It runs until the member is removed
 // or the transport closes.

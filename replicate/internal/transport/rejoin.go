@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/peers"
 )
 
 // RequestReadmission asks the member at an address to admit this node, which has lost its data. The frameReplace holds the deployment id
@@ -24,7 +25,7 @@ func (t *Transport) RequestReadmission(ctx context.Context, address string, self
 	}
 	_, body, err := l.out.read(l.conn)
 	if errors.Is(err, io.EOF) {
-		err = errors.New("no answer: it runs an earlier release, is of another cluster, or takes the certificate for another node's")
+		err = errors.New("no answer: it is of another cluster, or takes the certificate for another node's")
 	}
 	if err != nil {
 		return self, err
@@ -38,7 +39,8 @@ func (t *Transport) RequestReadmission(ctx context.Context, address string, self
 }
 
 // serveReadmission serves a frameReplace, and reports whether the request was valid.
-func (t *Transport) serveReadmission(p *acceptedConn, body []byte) bool {
+func (c *Inbound) serveReadmission(body []byte) bool {
+	t, p := c.t, c.acceptedConn
 	r := wire.NewReader(body)
 	cluster, other := r.Uint64(), datadir.DecodeOwner(&r)
 	if r.Done() != nil || cluster != t.env.DeploymentID || !p.is(other.Node) || t.env.Cluster.NodeOf(other.Replica) != other.Node ||
@@ -53,7 +55,9 @@ func (t *Transport) serveReadmission(p *acceptedConn, body []byte) bool {
 		cancel()
 	})
 	var text string
-	if err := t.env.Handler.Admit(ctx, &other); err != nil {
+	if c.hello == nil {
+		text = peers.RefuseTooOld(other.Node, t.name(other.Node)).Text
+	} else if err := t.env.Handler.Admit(ctx, &other); err != nil {
 		text = err.Error()
 	}
 	_ = write(p.conn, p.in.encodeBytes(frameReplace, wire.AppendString(nil, text), other.Encode()))

@@ -110,7 +110,7 @@ func (t *Transport) dialHop(ctx context.Context, to uint64, kind uint16, node ui
 	}
 	closeRaw := hop.drop
 	hop.drop = func() { closeRaw(); scope.release() }
-	if hop.answer == nil || hop.answer.Links == nil || !admitsRelays(hop.refusal) {
+	if hop.answer.Links == nil || !admitsRelays(hop.refusal) {
 		err = errNoDirectPath
 	} else {
 		err = write(hop.conn, hop.out.encodeBytes(kind, binary.BigEndian.AppendUint64(nil, node), nil))

@@ -52,7 +52,7 @@ type scope struct {
 	ends     pathEnd
 
 	// remote.mu guards these.
-	start   uint64 // Hello.Start of the peer; 0 if it is not known yet, or for an earlier release
+	start   uint64 // Hello.Start of the peer; 0 if it is not known yet
 	pending bool   // no answer has come yet, so the peer may be a process that has just started
 }
 
@@ -179,7 +179,6 @@ func (t *Transport) acceptHello(h *peers.Hello, via *scope, dialed string) *peer
 		}
 		v.Address = address
 		v.Hello = h
-		v.EarlierRelease = false
 		if up {
 			v.Contact = peers.Up
 			v.Failure = nil
@@ -188,47 +187,6 @@ func (t *Transport) acceptHello(h *peers.Hello, via *scope, dialed string) *peer
 	})
 	if restarted {
 		r.recoveries.Add(1)
-	}
-	return mine
-}
-
-// acceptEarlierRelease is acceptHello for a member that sends no hello. Such a member can only be at its address in Config.Members.
-func (t *Transport) acceptEarlierRelease(r *remote, via *scope, dialed string) *peers.Refusal {
-	r.gateMu.Lock()
-	defer r.gateMu.Unlock()
-	mine := t.env.Gate.JudgeEarlier(r.node)
-
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	t.ReportRefusal(mine, r.node)
-	via.start = 0
-	via.pending = false
-	if mine == nil {
-		r.bindLocked(via)
-	}
-	address := t.env.Peers.View(r.node).Address
-	if via.ctx.Err() == nil && (dialed == address || dialed == t.env.Cluster.Members()[r.node] && mine == nil) {
-		if dialed != address {
-			t.noteMove(r.node, address, dialed)
-			r.disconnectLocked(via, everyScope)
-			r.poke()
-		}
-		t.ReportRefusal(t.movedUnknownToEarlier(r.node), r.node)
-		r.disconnectLocked(via, func(c *scope) bool { return c.start != 0 })
-		r.accepted = 0
-		r.ownRefusal = mine
-		r.judged = time.Now()
-		r.peerRefusal = nil
-		r.wrongPeer = nil
-		t.publishLocked(r, func(v *peers.View) {
-			v.Address = dialed
-			v.Via = 0
-			v.Contact = peers.Up
-			v.Failure = nil
-			v.Heard = time.Now()
-			v.EarlierRelease = true
-			v.Hello = nil
-		})
 	}
 	return mine
 }

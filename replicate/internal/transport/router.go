@@ -152,7 +152,7 @@ func (p *router) check() bool {
 // network, and a relay would hide it.
 func (p *router) mayNeedCheck(v peers.View) bool {
 	if v.Contact == peers.Up {
-		return p.to.doubt.isOpen() && !v.EarlierRelease
+		return p.to.doubt.isOpen()
 	}
 	return v.Contact != peers.Refused && len(p.relays()) > 0
 }

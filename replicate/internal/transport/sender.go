@@ -75,7 +75,6 @@ func (s *sender) SendMessageBatch(batch pb.MessageBatch) error {
 		}
 		s.t.env.Followers.Sent(batch.Requests, now)
 		kind := s.t.elider.sent(batch.Requests)
-		batch.SourceAddress = s.t.env.Cluster.RaftAddresses()[s.t.env.NodeID] // which an earlier release compares with its Members
 		err = write(s.conn.conn, s.conn.out.encode(kind, &batch, batch.SizeUpperLimit()))
 	}
 	if err != nil {

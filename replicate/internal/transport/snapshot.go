@@ -50,7 +50,7 @@ func (s *SnapshotConn) Context() context.Context { return s.out.scope.ctx }
 
 // TakesBlocks reports whether the receiver supports incremental catch-up.
 func (s *SnapshotConn) TakesBlocks() bool {
-	return s.out.answer != nil && s.out.answer.Transfer.Blocks
+	return s.out.answer.Transfer.Blocks
 }
 
 // Flows reports whether Raft messages may be sent to the receiver now.
@@ -109,7 +109,7 @@ type SnapshotReceiver interface {
 
 // deliverChunk passes a chunk to the receiver. If it cannot, it ends the connection, since the rest of the snapshot is useless.
 func (c *Inbound) deliverChunk(chunk pb.Chunk) error {
-	if err := c.SentBy(chunk.From, chunk.DeploymentId); err != nil {
+	if err := c.SentBy(chunk.From); err != nil {
 		return err
 	}
 	if !c.Flows() || c.snapshots == nil {

@@ -119,11 +119,7 @@ func (t *Transport) secureDialed(ctx context.Context, raw net.Conn, node uint64,
 	if err != nil {
 		return nil, err
 	}
-	if conn.Confirmed {
-		t.noteHandshake(node, nil, conn.Warning)
-	} else {
-		conn.Answered = func(refusal *mtls.Refusal) { t.noteHandshake(node, refusal, conn.Warning) }
-	}
+	t.noteHandshake(node, nil, conn.Warning)
 	return conn, nil
 }
 

@@ -26,8 +26,8 @@ import (
 // Goal: a node hears only members, each for itself, and nobody else can use up its connections or its memory. Method: a transport without
 // Raft on a loopback port.
 
-// heard reports whether the transport has passed on a batch.
-func heard(t *testing.T, to *Transport, got <-chan pb.MessageBatch, secure *tls.Config, b pb.MessageBatch) bool {
+// heard reports whether the transport has passed on a batch that came after the hello of a member.
+func heard(t *testing.T, to *Transport, got <-chan pb.MessageBatch, secure *tls.Config, member uint64, b pb.MessageBatch) bool {
 	conn, err := tls.Dial("tcp", to.env.Address, secure)
 	if err != nil {
 		t.Log(err)
@@ -36,18 +36,19 @@ func heard(t *testing.T, to *Transport, got <-chan pb.MessageBatch, secure *tls.
 	defer conn.Close()
 	before := len(got)
 	_ = conn.SetDeadline(time.Now().Add(testkit.Timeout))
-	_, _ = conn.Write(append(new(frames).encode(frameMessages, &b, b.SizeUpperLimit()), closeFrame...))
+	_, _ = conn.Write(append(afterHello(to, member, new(frames), b), closeFrame...))
 	_, _ = io.Copy(io.Discard, conn)
 	return len(got) > before
 }
 
-// clientConfig is how an earlier release dials: with its PEM files, and without ALPN.
+// clientConfig is how a node with PEM files dials.
 func clientConfig(cfg nodeConfig) (*tls.Config, error) {
 	cert, err := tls.LoadX509KeyPair(cfg.CertFile, cfg.KeyFile)
 	text, err2 := os.ReadFile(cfg.CAFile)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(text)
-	return &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{cert}, RootCAs: roots}, errors.Join(err, err2)
+	secure := &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{cert}, RootCAs: roots, NextProtos: []string{"bourse"}}
+	return secure, errors.Join(err, err2)
 }
 
 func TestCertificates(t *testing.T) {
@@ -56,30 +57,28 @@ func TestCertificates(t *testing.T) {
 	to, got := listening(t, c.cfgs[0])
 	member, err := clientConfig(c.cfgs[1])
 	l.OK(err)
-	older, other, moved := member.Clone(), numbered(1, 1), numbered(1, 1)
+	older, other := member.Clone(), numbered(1, 1)
 	older.MinVersion = tls.VersionTLS12
 	older.MaxVersion = tls.VersionTLS12
 	other.Requests[0].From = 2
-	other.SourceAddress = to.env.Cluster.Members()[2]
-	moved.SourceAddress = to.env.Cluster.Members()[2]
-	l.Equal("true false", heard(t, to, got, member, numbered(1, 1)), heard(t, to, got, older, numbered(1, 1)))
-	l.Equal("false false", heard(t, to, got, member, other), heard(t, to, got, member, moved))
+	l.Equal("true false", heard(t, to, got, member, 1, numbered(1, 1)), heard(t, to, got, older, 1, numbered(1, 1)))
+	l.Equal("false false", heard(t, to, got, member, 1, other), heard(t, to, got, member, 2, other))
 
 	c.secure(t) // with another CA
 	renewed, err := clientConfig(c.cfgs[1])
 	l.OK(err)
 	l.OK(os.Rename(c.cfgs[0].CertFile, to.env.TLS.CertFile))
-	l.Equal("true", heard(t, to, got, member, numbered(1, 1))) // the key does not fit yet
+	l.Equal("true", heard(t, to, got, member, 1, numbered(1, 1))) // the key does not fit yet
 	l.OK(os.Rename(c.cfgs[0].KeyFile, to.env.TLS.KeyFile))
 	l.OK(os.Rename(c.cfgs[0].CAFile, to.env.TLS.CAFile))
-	l.Equal("false true", heard(t, to, got, member, numbered(1, 1)), heard(t, to, got, renewed, numbered(1, 1)))
+	l.Equal("false true", heard(t, to, got, member, 1, numbered(1, 1)), heard(t, to, got, renewed, 1, numbered(1, 1)))
 
 	for range 2 * maxHandshaking {
 		silent, err := net.Dial("tcp", to.env.Address)
 		l.OK(err)
 		t.Cleanup(func() { _ = silent.Close() })
 	}
-	l.Equal("true", heard(t, to, got, renewed, numbered(1, 1)))
+	l.Equal("true", heard(t, to, got, renewed, 1, numbered(1, 1)))
 	to.handshaking.mu.Lock()
 	defer to.handshaking.mu.Unlock()
 	l.Equal("true", len(to.handshaking.all) <= maxHandshaking)
@@ -109,8 +108,7 @@ func TestNoFreeDescriptor(t *testing.T) {
 	conn, err := net.Dial("tcp", c.cfgs[1].RaftAddress)
 	l.OK(err)
 	defer conn.Close()
-	b := numbered(1, 1)
-	l.OK(write(conn, (&frames{checksummed: true}).encode(frameMessages, &b, b.SizeUpperLimit())))
+	l.OK(write(conn, afterHello(to, 1, &frames{checksummed: true}, numbered(1, 1))))
 	testkit.Until(t, "the message comes", func() bool { return len(got) == 1 })
 }
 

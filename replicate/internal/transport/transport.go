@@ -104,9 +104,6 @@ func (t *Transport) Start() error {
 	return t.Open()
 }
 
-// IsAttached reports whether Dragonboat sends and receives through this transport.
-func (t *Transport) IsAttached() bool { return t.attached.Load() }
-
 // Close implements raftio.ITransport. It may be called more than once, but not during Open.
 func (t *Transport) Close() error {
 	t.closed.Do(func() {

@@ -14,7 +14,7 @@ import (
 )
 
 // Goal: the transport loses no message to a node that has restarted, and takes none that is corrupt or comes from a stranger. Method: two
-// transports without Raft. TestLaggingReplica has this transport beside that of Dragonboat.
+// transports without Raft.
 
 func TestFirstMessageAfterRestart(t *testing.T) {
 	c := newTrioConfig(t)
@@ -87,7 +87,7 @@ func TestNoMessageLeavesAfterDisconnect(t *testing.T) {
 func TestStrangersAreNotHeard(t *testing.T) {
 	c := newTrioConfig(t)
 	c.secure(t)
-	_, got := listening(t, c.cfgs[0])
+	to, got := listening(t, c.cfgs[0])
 	_, certFile, keyFile := testkit.NewCA(t).Issue(t)
 	strange, err := tls.LoadX509KeyPair(certFile, keyFile)
 	if err != nil {
@@ -98,6 +98,7 @@ func TestStrangersAreNotHeard(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	member.NextProtos = []string{"bourse"}
 	for name, cert := range map[string]*tls.Certificate{
 		"no TLS": nil, "no certificate": {}, "another CA": &strange, "member": &member.Certificates[0],
 	} {
@@ -112,7 +113,7 @@ func TestStrangersAreNotHeard(t *testing.T) {
 		}
 		_ = conn.SetDeadline(time.Now().Add(testkit.Timeout))
 		b, before := numbered(1, 1), len(got)
-		_, _ = conn.Write(append((&frames{checksummed: true}).encode(frameMessages, &b, b.SizeUpperLimit()), closeFrame...))
+		_, _ = conn.Write(append(afterHello(to, 1, &frames{checksummed: true}, b), closeFrame...))
 		_, _ = io.Copy(io.Discard, conn) // until the node hangs up
 		_ = conn.Close()
 		if heard := len(got) > before; heard != (name == "member") {

@@ -47,7 +47,7 @@ func (t *Transport) runTunnel(r *remote, scope *scope, user TunnelEnd) error {
 		return err
 	}
 	defer l.drop()
-	if l.refusal != nil || l.answer == nil {
+	if l.refusal != nil {
 		return ErrRejected
 	}
 	t.serving.Go(func() { drainTunnel(user, l.conn, l.out.checksummed, scope) }) // it ends with the scope; Close waits for it

@@ -124,7 +124,7 @@ func choose(g *layout.Group, table *membership.Table, heard map[uint64]testimony
 			p.Missing = append(p.Missing, slot.Node)
 			continue
 		case t.OldStore:
-			return plan{}, engine.Invalid("queue", "has a replica on node %s in the log store of an earlier release, which cannot be "+
+			return plan{}, engine.Invalid("queue", "has a replica on node %s in a Pebble store, which cannot be "+
 				"revived; %s", names.Of(slot.Node), otherRemedies)
 		case mayContinue(g, slot, t) && cmp.Or(cmp.Compare(t.Term, best.Term), cmp.Compare(t.Index, best.Index)) > 0:
 			best = t

@@ -122,7 +122,7 @@ func (r *Reviver) save(ctx context.Context, id raftio.NodeInfo, path string, byt
 	case first == nil:
 		return bourse.ErrClosed
 	case store == nil:
-		return errors.New("it is in the log store of an earlier release")
+		return errors.New("it is in a Pebble store")
 	case !r.env.HasRoom(bytes):
 		return fmt.Errorf("%w: the backup may take %d bytes", bourse.ErrDiskFull, bytes)
 	}

@@ -17,7 +17,7 @@ import (
 // Tests of clusters run in the virtual time of a synctest bubble, on a network in memory. Computing takes no time there, so the nodes have
 // the shipped timers, and a slow computer causes no election and ends no lease. An idle minute of three nodes costs about a CPU second.
 //
-// A test that needs real sockets, Dragonboat's transport, Pebble or another process does not call Simulate. Its cluster then runs on
+// A test that needs real sockets, Pebble or another process does not call Simulate. Its cluster then runs on
 // loopback in real time, and the test must tolerate an election at any moment.
 
 // simulatedStart is when each bubble begins. It is later than the golden directories were written.

@@ -14,13 +14,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/test/simnet"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
-// Goal: WorkOptions.AutoPrefetch saves the round trip wherever the Work runs, and never sends an earlier release a command that it does not
-// know. Method: one handler that does nothing, on a network with a latency, in virtual time.
+// Goal: WorkOptions.AutoPrefetch saves the round trip wherever the Work runs. Method: one handler that does nothing, on a network with a
+// latency, in virtual time.
 
 // hopsForJobs returns for how many hops of the network a Work on b runs until it has handled n new jobs.
 func hopsForJobs(c *callers, b *bourse.Broker, n int) int {
@@ -50,33 +49,6 @@ func TestAutoPrefetchSavesTheRoundTrip(t *testing.T) {
 			c.equal("true", hops < 200) // without a lookahead, each job takes at least two
 		}
 	})
-}
-
-func TestAutoPrefetchWaitsForTheLastMember(t *testing.T) {
-	simulate(t, testAutoPrefetchWaitsForTheLastMember)
-}
-
-func testAutoPrefetchWaitsForTheLastMember(t *testing.T) {
-	b := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}
-	c := newCallers(t)
-	c.ok(b.start())
-	t.Cleanup(func() { b.closeAll(t) })
-	all := engine.Features()
-	pretend(b.nodes[2], all[:slices.Index(all, engine.FeatureLookahead)]...)
-	for _, n := range b.nodes[:2] {
-		until(t, "the member is reported", func() bool { return oldReleaseText(n, 3) != "" })
-	}
-	for i := range b.nodes {
-		b.openAt(c, i)
-	}
-	c.all = []*bourse.Broker{b.at(0)}
-	c.declare(bourse.Queue{Name: c.q})
-	client := clientOf(t, serveAt(t, b.at(0)))
-	c.equal("true true", hopsForJobs(c, b.at(0), 60) >= 2*59, hopsForJobs(c, client, 60) >= 4*59)
-
-	pretend(b.nodes[2], all...)
-	until(t, "the feature has started", func() bool { return slices.Equal(all, b.nodes[0].Features()) })
-	c.equal("true", hopsForJobs(c, client, 400) < 200)
 }
 
 func TestAPoolThatWaitsForRoundTripsSaysSo(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 )
 
 // Goal: a node that was away gets the bodies that it lacks and no others, and ends with the same messages, also if transfers break off and
-// beside earlier releases. Method: three brokers whose connections to the third node count their bytes, and may break.
+// beside nodes that take no blocks. Method: three brokers whose connections to the third node count their bytes, and may break.
 
 // meter counts what is written to one node. While breaks is positive, a connection that has carried breakAfter bytes ends.
 type meter struct{ bytes, breaks atomic.Int64 }
@@ -37,7 +37,7 @@ func (c *meteredConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// meteredBacklog starts brokers. The nodes in off take no blocks, as in an earlier release.
+// meteredBacklog starts brokers. The nodes in off take no blocks, as with a Pebble store.
 func meteredBacklog(t *testing.T, off ...uint64) (*backlog, *meter) {
 	c, m := newCluster(t), new(meter)
 	c.prepare = func(cfg *replicate.Config) {
@@ -73,7 +73,7 @@ func (l *backlog) has(node int) {
 
 func TestCatchUpSendsWhatIsMissing(t *testing.T) {
 	t.Parallel()
-	for name, off := range map[string][]uint64{"alike": nil, "to earlier": {3}, "from earlier": {1, 2}} {
+	for name, off := range map[string][]uint64{"alike": nil, "to one without blocks": {3}, "from one without blocks": {1, 2}} {
 		simulateCase(t, name, func(t *testing.T) {
 			l, m := meteredBacklog(t, off...)
 			l.add(0, 3000)

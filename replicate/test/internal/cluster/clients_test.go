@@ -7,11 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/jobtest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	serving "github.com/boursemq/bourse/remote"
@@ -71,42 +68,4 @@ func TestSemanticsThroughClients(t *testing.T) { simulate(t, testSemanticsThroug
 
 func testSemanticsThroughClients(t *testing.T) {
 	runSemantics(t, clientsOf(t, startGroups(t, 4))...)
-}
-
-// A member without the feature could not read a stamped publish. So clients wait, and are told which member to upgrade.
-func TestClientsWaitForTheLastMember(t *testing.T) { simulate(t, testClientsWaitForTheLastMember) }
-
-func testClientsWaitForTheLastMember(t *testing.T) {
-	b := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}
-	c := newCallers(t)
-	c.ok(b.start())
-	t.Cleanup(func() { b.closeAll(t) })
-	pretend(b.nodes[2], engine.FeatureAnyNode, engine.FeatureJobRules)
-	for _, n := range b.nodes[:2] {
-		until(t, "the member is reported", func() bool { return strings.Contains(oldReleaseText(n, 3), "node 3 runs an earlier release") })
-	}
-	for i := range b.nodes {
-		b.openAt(c, i)
-	}
-	c.all = []*bourse.Broker{b.at(0)}
-	c.declare(bourse.Queue{Name: c.q})
-
-	client := clientOf(t, serveAt(t, b.at(0)))
-	explains := func(text string) bool {
-		return strings.Contains(text, "feature clients") && strings.Contains(text, "node 3")
-	}
-	until(t, "the client knows why it waits", func() bool { return explains(client.Health().WhyNotReady) })
-	brief, cancel := context.WithTimeout(c.ctx, 10*time.Millisecond)
-	defer cancel()
-	c.is(client.Publish(brief, bourse.Message{RoutingKey: c.q, ID: "refused"}), context.DeadlineExceeded)
-	waits := client.PublishAsync(c.ctx, bourse.Message{RoutingKey: c.q, ID: "waits"})
-	c.equal("false [] [any_node job_rules]", client.Health().Ready, inspect.Stats(c, b.at(0)).Clients, b.nodes[0].Features())
-	c.drain(c.q, "")
-
-	pretend(b.nodes[2], engine.Features()...)
-	c.ok(waits.Wait(c.ctx))
-	c.equal("[any_node job_rules clients delete_if workflows placement amqp timers flow_checks lookahead durable sessions amqp_parity "+
-		"named_nodes tenants tagged_state outages resilience safe_defaults]",
-		b.nodes[0].Features())
-	c.drain(c.q, "waits")
 }

@@ -46,8 +46,7 @@ type cluster struct {
 	cfgs  []replicate.Config
 	nodes []*replicate.Node // nil while the node is down
 
-	earlier []uint64 // the nodes with Dragonboat's transport, as in earlier releases; they need real time
-	pebble  []uint64 // the nodes with Dragonboat's log store; they need real time too
+	pebble  []uint64 // the nodes with Dragonboat's log store; they need real time
 	log     func(i int, small *raftlog.Options)
 	prepare func(*replicate.Config) // is called before a node starts, and may set its seams
 	noWait  bool                    // start does not wait for the cluster to form
@@ -179,8 +178,8 @@ func (c *cluster) startNode(i int) (err error) {
 	if c.log != nil {
 		c.log(i, &log)
 	}
-	if cfg := c.cfgs[i]; len(c.earlier)+len(c.pebble) > 0 && !slices.Contains(c.pebble, cfg.NodeID) && !datadir.Exists(cfg.Dir) {
-		benchMust(datadir.BeginLog(cfg.Dir, datadir.Owner{Node: cfg.NodeID}, log)) // an earlier release has founded the cluster
+	if cfg := c.cfgs[i]; len(c.pebble) > 0 && !slices.Contains(c.pebble, cfg.NodeID) && !datadir.Exists(cfg.Dir) {
+		benchMust(datadir.BeginLog(cfg.Dir, datadir.Owner{Node: cfg.NodeID}, log)) // like the others, it has data and no IDENTITY
 	}
 	c.nodes[i], err = c.boot(c.cfgs[i], log)
 	return err
@@ -330,11 +329,8 @@ func together(n int, f func(i int)) {
 	all.Wait()
 }
 
-// host gives a node the transport or the log store of an earlier release, if the test asks for that.
+// host gives a node Dragonboat's log store, if the test asks for that.
 func (c *cluster) host(node uint64, h *config.NodeHostConfig) {
-	if slices.Contains(c.earlier, node) {
-		h.Expert.TransportFactory = nil
-	}
 	if slices.Contains(c.pebble, node) {
 		host, err := os.Hostname()
 		benchMust(errors.Join(err, os.MkdirAll(filepath.Join(h.NodeHostDir, host, fmt.Sprintf("%020d", h.DeploymentID), "logdb-0"), 0o700)))

@@ -96,7 +96,7 @@ type snapshotRoute struct {
 	wholeFile bool // it gets all bodies as a file
 	forwarded bool // the sender has got the snapshot with such a file, and has taken none since
 	metadata  bool // it is the snapshot of the metadata group
-	earlier   bool // the sender does not verify it
+	unchecked bool // the sender does not verify it
 }
 
 var snapshotRoutes = []snapshotRoute{
@@ -106,9 +106,9 @@ var snapshotRoutes = []snapshotRoute{
 	{name: "to a joiner, as a file", joiner: true, wholeFile: true},
 	{name: "to a joiner, of the metadata group", joiner: true, metadata: true},
 	{name: "forwarded", joiner: true, forwarded: true},
-	{name: "from an earlier release", earlier: true},
-	{name: "from an earlier release, as a file", joiner: true, wholeFile: true, earlier: true},
-	{name: "forwarded by an earlier release", joiner: true, forwarded: true, earlier: true},
+	{name: "unchecked", unchecked: true},
+	{name: "unchecked, as a file", joiner: true, wholeFile: true, unchecked: true},
+	{name: "forwarded unchecked", joiner: true, forwarded: true, unchecked: true},
 }
 
 // carries reports whether a snapshot on this route has the part.
@@ -268,7 +268,7 @@ func sendCorruptSnapshot(t *testing.T, part snapshotPart, route snapshotRoute) {
 	failure := make(chan error, 1)
 	c := newSnapshotCluster(t, func(cfg *replicate.Config) {
 		cfg.KeepDamaged = part.keepDamaged
-		seamsIn(cfg).SendsUnverified = route.earlier
+		seamsIn(cfg).SendsUnverified = route.unchecked
 	})
 	sender, witness := c.all[0], c.all[1]
 	released := make(chan struct{})
@@ -318,7 +318,7 @@ func sendCorruptSnapshot(t *testing.T, part snapshotPart, route snapshotRoute) {
 		until(t, "a problem names the sender", func() bool { return slices.Contains(blamed(witness, part.problem), culprit) })
 	}
 	release()
-	if route.earlier && part.problem == "disk_errors" && !part.keepDamaged { // as the problem says
+	if route.unchecked && part.problem == "disk_errors" && !part.keepDamaged { // as the problem says
 		c.ok(sender.broker.Compact(ctxOf(t)))
 	}
 	starting.Wait()
@@ -339,7 +339,7 @@ func sendCorruptSnapshot(t *testing.T, part snapshotPart, route snapshotRoute) {
 	}
 }
 
-// A sender of an earlier release cannot say that its snapshot is intact again, so the receiver's report ends by itself.
+// A sender that has not noticed cannot say that its snapshot is intact again, so the receiver's report ends by itself.
 func TestReportOfACorruptSnapshotEnds(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := newSnapshotCluster(t, func(cfg *replicate.Config) { seamsIn(cfg).SendsUnverified = true })

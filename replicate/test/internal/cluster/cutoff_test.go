@@ -17,7 +17,6 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate"
 )
 
@@ -31,15 +30,10 @@ type chain struct {
 	client  *bourse.Broker // of the holder "remote"
 }
 
-func newChain(t *testing.T, replicas int, features []engine.Feature) *chain {
+func newChain(t *testing.T, replicas int) *chain {
 	c := &chain{machineRoom: newMachineRoom(t, 5, 5)}
 	c.base.Replicas = replicas
 	c.base.Groups = 2
-	prepare := c.prepare
-	c.prepare = func(cfg *replicate.Config) {
-		prepare(cfg)
-		seamsIn(cfg).Features = func() []engine.Feature { return features }
-	}
 	if replicas == replicate.EveryNode {
 		c.nodes = c.form()
 	} else {
@@ -255,7 +249,7 @@ func (c *chain) requireReturn(all map[string]*contest, from *instance) {
 func TestANodeLosesOnlyTheQueuesThatItCannotReach(t *testing.T) {
 	for name, replicas := range map[string]int{"every node": replicate.EveryNode, "host": 3, "proxy": 1} {
 		simulateCase(t, name, func(t *testing.T) {
-			c := newChain(t, replicas, engine.Features())
+			c := newChain(t, replicas)
 			leader, next, node, metadata, spare := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3], c.nodes[4]
 			c.lead(leader, c.group)
 			c.lead(metadata, 1)
@@ -292,7 +286,7 @@ func TestANodeLosesOnlyTheQueuesThatItCannotReach(t *testing.T) {
 func TestRoutingDoesNotWaitForAGroupThatIsOutOfReach(t *testing.T) {
 	for name, replicas := range map[string]int{"every node": replicate.EveryNode, "host": 3} {
 		simulateCase(t, name, func(t *testing.T) {
-			c := newChain(t, replicas, engine.Features())
+			c := newChain(t, replicas)
 			leader, next, node, metadata, spare := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3], c.nodes[4]
 			c.lead(leader, c.group)
 			c.lead(metadata, 1)
@@ -309,18 +303,15 @@ func TestRoutingDoesNotWaitForAGroupThatIsOutOfReach(t *testing.T) {
 }
 
 func TestConsumersThatStayWhileLinksAreDown(t *testing.T) {
-	held := engine.Features()[:slices.Index(engine.Features(), engine.FeatureResilience)]
 	for name, fault := range map[string]struct {
-		features []engine.Feature
-		node     int
-		order    []int // of the chain; 0 leads the queues, which 0 to 2 store, and 3 the metadata group
+		node  int
+		order []int // of the chain; 0 leads the queues, which 0 to 2 store, and 3 the metadata group
 	}{
-		"the group has no majority":         {features: engine.Features(), node: 4, order: []int{2, 3, 4}},
-		"a proxy reaches another host":      {features: engine.Features(), node: 4, order: []int{4, 3, 1, 0, 2}},
-		"the cluster lacks the new feature": {features: held, node: 2, order: []int{2, 3, 1, 0}},
+		"the group has no majority":    {node: 4, order: []int{2, 3, 4}},
+		"a proxy reaches another host": {node: 4, order: []int{4, 3, 1, 0, 2}},
 	} {
 		simulateCase(t, name, func(t *testing.T) {
-			c := newChain(t, 3, fault.features)
+			c := newChain(t, 3)
 			node := c.nodes[fault.node]
 			c.lead(c.nodes[0], c.group)
 			c.lead(c.nodes[3], 1)
@@ -350,7 +341,7 @@ func TestConsumersThatStayWhileLinksAreDown(t *testing.T) {
 func TestALeaderWithoutALeaseStallsNothing(t *testing.T) {
 	for name, replicas := range map[string]int{"every node": replicate.EveryNode, "placed": 3, "only replica": 1} {
 		simulateCase(t, name, func(t *testing.T) {
-			c := newChain(t, replicas, engine.Features())
+			c := newChain(t, replicas)
 			leader, next, middle, metadata := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
 			c.ok(next.broker.Declare(c.ctx,
 				bourse.Queue{Name: "ticks", AtomicSet: "cut", DeadLetter: bourse.DeadLetter{RoutingKey: "other"}},

@@ -11,12 +11,11 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/durable"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate"
 )
 
-// Goal: durable jobs wait for the last member, and their journals and keys outlast leaders, Raft snapshots, export and import. Method: one
-// job goes all that way. Package jobtest has the behaviour itself.
+// Goal: the journals and keys of durable jobs outlast leaders, Raft snapshots, export and import. Method: one job goes all that way.
+// Package jobtest has the behaviour itself.
 
 // durableOrder pays, and waits for a day for its approval.
 type durableOrder struct {
@@ -42,37 +41,6 @@ func (o *durableOrder) run(c *callers, b *bourse.Broker, queue string) error {
 		c.ok(d.Release(0))
 	}
 	return err
-}
-
-func TestDurableJobsWaitForTheLastMember(t *testing.T) {
-	simulate(t, testDurableJobsWaitForTheLastMember)
-}
-
-func testDurableJobsWaitForTheLastMember(t *testing.T) {
-	b := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}
-	c := newCallers(t)
-	c.ok(b.start())
-	t.Cleanup(func() { b.closeAll(t) })
-	pretend(b.nodes[2], engine.Features()[:slices.Index(engine.Features(), engine.FeatureDurable)]...)
-	for _, n := range b.nodes[:2] {
-		until(t, "the others know", func() bool { return slices.Equal(n.Lacking(engine.FeatureDurable), []uint64{3}) })
-	}
-	for i := range b.nodes {
-		b.openAt(c, i)
-	}
-	c.all = slices.Clone(b.all[:2])
-	c.declare(bourse.Queue{Name: c.q, Status: bourse.StatusMemory{Window: time.Hour}})
-	c.put(to(c.q), "job")
-	var o durableOrder
-	c.equal("[3]", c.heldBackBy(o.run(c, b.at(0), c.q)))
-	c.equal("[3] 0", c.heldBackBy(durable.Signal(c.ctx, b.at(0), c.q, "job", "approval", "yes")), len(o.keys))
-	pretend(b.nodes[2], engine.Features()...)
-	for _, n := range b.nodes {
-		until(t, "all have it", func() bool { return n.Lacking(engine.FeatureDurable) == nil })
-	}
-	c.ok(durable.Signal(c.ctx, b.at(1), c.q, "job", "approval", "yes"))
-	c.ok(o.run(c, b.at(0), c.q))
-	c.equal("yes", o.approval)
 }
 
 // compactLogs makes the first two nodes drop their logs of the Raft group that has the queue c.q.

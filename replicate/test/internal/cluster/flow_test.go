@@ -3,14 +3,11 @@ package cluster
 import (
 	"bytes"
 	"path/filepath"
-	"slices"
-	"strings"
 	"testing"
 
 	"github.com/lni/dragonboat/v4"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/test/flowtest"
 	"github.com/boursemq/bourse/replicate"
@@ -128,41 +125,4 @@ func flowsLoseQueue(t *testing.T, c *callers) {
 	}
 	c.refuses(c.q, bourse.ErrEmpty)
 	c.refuses(c.r, bourse.ErrEmpty)
-}
-
-func TestFlowsWaitForOldMember(t *testing.T) { simulate(t, testFlowsWaitForOldMember) }
-
-func testFlowsWaitForOldMember(t *testing.T) {
-	b := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}
-	c := newCallers(t)
-	c.ok(b.start())
-	t.Cleanup(func() { b.closeAll(t) })
-	pretend(b.nodes[2], engine.Features()[:slices.Index(engine.Features(), engine.FeatureWorkflows)]...)
-	for _, n := range b.nodes[:2] {
-		until(t, "the member is reported", func() bool { return strings.Contains(oldReleaseText(n, 3), "node 3 runs an earlier release") })
-	}
-	for i := range b.nodes {
-		b.openAt(c, i)
-	}
-	c.all = slices.Clone(b.all[:2])
-	c.declare(bourse.Queue{Name: c.q})
-	start := func() error {
-		_, err := flow.Start(c.ctx, c.next(), flow.Flow{ID: "f", Steps: flow.Chain(stepIn(c.q, "a"), stepIn(c.q, "b"))})
-		return err
-	}
-	for range c.all {
-		c.equal("[3]", c.heldBackBy(start()))
-	}
-	_, err := flow.Get(c.ctx, c.next(), "f")
-	c.is(err, bourse.ErrNotFound)
-	c.refuses(c.q, bourse.ErrEmpty)
-
-	pretend(b.nodes[2], engine.Features()...)
-	for _, n := range b.nodes[:2] {
-		until(t, "all members have flows", func() bool { return n.Lacking(engine.FeatureWorkflows) == nil })
-	}
-	c.ok(start())
-	s := c.subscribe(c.q, 1)
-	c.ok(c.take(s, "f/a").AckSync(c.ctx))
-	c.take(s, "f/b")
 }

@@ -5,10 +5,8 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/replicate"
 )
@@ -73,57 +71,4 @@ func testFailedFlowsMove(t *testing.T) {
 	cfg = loneConfig(t)
 	c.ok(replicate.Import(c.ctx, cfg, dir))
 	newCallers(t, openImported(t, cfg)).retryFlow()
-}
-
-func TestFlowRecoveryWaitsForOldMember(t *testing.T) { simulate(t, testFlowRecoveryWaitsForOldMember) }
-
-func testFlowRecoveryWaitsForOldMember(t *testing.T) {
-	b := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}
-	c := newCallers(t)
-	c.ok(b.start())
-	t.Cleanup(func() { b.closeAll(t) })
-	pretend(b.nodes[2], engine.Features()[:slices.Index(engine.Features(), engine.FeatureDurable)]...)
-	for _, n := range b.nodes[:2] {
-		until(t, "the others know", func() bool { return slices.Equal(n.Lacking(engine.FeatureDurable), []uint64{3}) })
-	}
-	for i := range b.nodes {
-		b.openAt(c, i)
-	}
-	c.all = slices.Clone(b.all[:2])
-	c.declare(bourse.Queue{Name: c.q})
-	start := func(f flow.Flow) error {
-		_, err := flow.Start(c.ctx, c.next(), f)
-		return err
-	}
-	steps, optional := flow.Chain(stepIn(c.q, "a"), stepIn(c.q, "b")), stepIn(c.q, "optional").OnDead(flow.Continue)
-	for _, f := range []flow.Flow{
-		{Steps: steps, OnFailure: steps[0].Job}, {Steps: steps, Timeout: time.Hour}, {Steps: []flow.Step{optional}},
-		{Steps: steps, OnEnd: optional.Job},
-	} {
-		c.equal("[3]", c.heldBackBy(start(f)))
-	}
-	c.refuses(c.q, bourse.ErrEmpty)
-
-	c.ok(start(flow.Flow{ID: "old", Steps: steps}))
-	s := c.subscribe(c.q, 1)
-	d := c.take(s, "old/a")
-	c.equal("[3]", c.heldBackBy(flow.Add(c.ctx, c.all[0], d, optional)))
-	c.ok(d.AckSync(c.ctx))
-	c.ok(c.take(s, "old/b").Reject("no"))
-	c.awaitStats(bourse.ParkingQueue, ready(1))
-	c.equal("[3] [3]", c.heldBackBy(flow.Retry(c.ctx, c.next(), "old")), c.heldBackBy(flow.Skip(c.ctx, c.next(), "old", "b")))
-
-	pretend(b.nodes[2], engine.Features()...)
-	for _, n := range b.nodes {
-		until(t, "all have it", func() bool { return n.Lacking(engine.FeatureDurable) == nil })
-	}
-	c.is(flow.Retry(c.ctx, c.next(), "old"), bourse.ErrPrecondition)
-	_, err := c.next().Replay(c.ctx, bourse.ParkingQueue, bourse.ReplayOptions{})
-	c.ok(err)
-	c.ok(c.take(s, "old/b").AckSync(c.ctx))
-	status, err := flow.Wait(c.ctx, c.next(), "old")
-	c.equal("done <nil>", status.State, err)
-	c.ok(s.Close())
-	c.failFlow()
-	c.retryFlow()
 }

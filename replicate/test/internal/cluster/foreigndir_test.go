@@ -99,7 +99,7 @@ func testForeignDirectories(t *testing.T) {
 	}
 }
 
-// Earlier releases have started nodes in the directory of a single process. Such a node has data of its own by now.
+// A node that has data of its own in the directory of a single process keeps starting there.
 func TestNodeBesideSingleProcess(t *testing.T) { simulate(t, testNodeBesideSingleProcess) }
 
 func testNodeBesideSingleProcess(t *testing.T) {

@@ -23,7 +23,6 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/test/bubble"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
@@ -48,11 +47,12 @@ var (
 )
 
 // goldenCluster has fixed addresses, since these are part of the data. They are loopback addresses that nothing else uses.
-func goldenCluster(t *testing.T, dir string, clock laterClock) *brokers {
+func goldenCluster(t *testing.T, dir string, clock laterClock, absent ...int) *brokers {
 	if testkit.NetworkOf(t) == nil {
 		claimGoldenAddresses(t)
 	}
-	return goldenClusterAt(t, dir, clock, map[uint64]string{1: "127.83.71.1:26831", 2: "127.83.71.2:26832", 3: "127.83.71.3:26833"})
+	members := map[uint64]string{1: "127.83.71.1:26831", 2: "127.83.71.2:26832", 3: "127.83.71.3:26833"}
+	return goldenClusterAt(t, dir, clock, members, absent...)
 }
 
 // claimGoldenAddresses makes processes that run these tests at the same time take turns. It holds one more port until the test ends.
@@ -68,7 +68,8 @@ func claimGoldenAddresses(t *testing.T) {
 	})
 }
 
-func goldenClusterAt(t *testing.T, dir string, clock laterClock, members map[uint64]string) *brokers {
+// goldenClusterAt starts the nodes and their brokers. absent has the indexes of those that stay down.
+func goldenClusterAt(t *testing.T, dir string, clock laterClock, members map[uint64]string, absent ...int) *brokers {
 	b := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}
 	b.readdress(members[1], members[2], members[3])
 	for i := range b.cfgs {
@@ -78,15 +79,19 @@ func goldenClusterAt(t *testing.T, dir string, clock laterClock, members map[uin
 		cfg.Groups = 3
 		cfg.KeepLeaders = false
 		if testkit.NetworkOf(t) == nil {
-			cfg.RTT = bubble.Slowdown * 100 * time.Millisecond // by the old rules an election would fail the calls under way
+			cfg.RTT = bubble.Slowdown * 100 * time.Millisecond // so that a busy machine causes no elections
 		}
 	}
-	if err := b.start(); err != nil {
-		t.Fatal(err)
+	for i := range b.nodes {
+		if !slices.Contains(absent, i) {
+			b.ok(b.startNode(i))
+		}
 	}
 	var opened sync.WaitGroup
 	for i, n := range b.nodes {
-		pretend(n) // or the cluster would change its rules while it is being read
+		if n == nil {
+			continue
+		}
 		opened.Go(func() {
 			ctx, cancel := context.WithTimeout(context.Background(), hangTimeout)
 			defer cancel()
@@ -329,22 +334,26 @@ func TestGoldenCluster(t *testing.T) {
 	if *goldenMake != "" {
 		makeGolden(t, *goldenMake)
 	}
-	// The directories are of d38068a, and of the first releases with Config.Groups and Replace. The first is upgraded in both ways.
-	// Only the last has no Pebble. The others run one after the other, since they listen on the same real ports.
-	t.Run("killed", func(t *testing.T) { opensGolden(t, "killed", false) })
-	t.Run("killed, with Upgraded", func(t *testing.T) { opensGolden(t, "killed", true) })
-	t.Run("groups", func(t *testing.T) { opensGolden(t, "groups", false) })
-	simulateCase(t, "log", func(t *testing.T) { opensGolden(t, "log", false) })
+	// The directories are of d38068a, and of the first releases with Config.Groups and Replace. Only the last has no Pebble. The others
+	// run one after the other, since they listen on the same real ports.
+	for _, name := range []string{"killed", "groups"} {
+		t.Run(name, func(t *testing.T) { opensGolden(t, name) })
+		t.Run(name+" without node 3", func(t *testing.T) { opensGolden(t, name, 2) })
+	}
+	simulateCase(t, "log", func(t *testing.T) { opensGolden(t, "log") })
+	for i := range 3 {
+		simulateCase(t, fmt.Sprint("log without node ", i+1), func(t *testing.T) { opensGolden(t, "log", i) })
+	}
 }
 
-func opensGolden(t *testing.T, name string, bySwitch bool) {
+func opensGolden(t *testing.T, name string, absent ...int) {
 	dir := dataDir(t)
 	unpackGolden(t, name, dir)
-	clock := laterClock{goldenLater, time.Now()}
-	b := goldenCluster(t, dir, clock)
+	b := goldenCluster(t, dir, laterClock{goldenLater, time.Now()}, absent...)
 	defer b.closeAll(t)
-	if name != "killed" { // the unacked messages of the killed process are requeued when its node has joined again
-		newCallers(t, b.all...).awaitStats("loans", func(s bourse.QueueStats) bool { return s.Failed == 3 })
+	c := newCallers(t, slices.DeleteFunc(slices.Clone(b.all), func(b *bourse.Broker) bool { return b == nil })...)
+	if name != "killed" { // the unacked messages of the killed process are requeued when its node has joined again, or its lease ends
+		c.awaitStats("loans", func(s bourse.QueueStats) bool { return s.Failed == 3 })
 	}
 	got, file := goldenState(t, b), filepath.Join("testdata/golden", name+".txt")
 	if *goldenMake == name {
@@ -360,7 +369,10 @@ func opensGolden(t *testing.T, name string, bySwitch bool) {
 		t.Errorf("the cluster holds\n%s\nwant\n%s", got, want)
 	}
 	if name == "killed" {
-		upgradeGolden(t, b, got, clock, bySwitch)
+		extendGolden(t, b, c, got)
+	}
+	if absent == nil {
+		awaitAllFeatures(t, b.nodes[0])
 	}
 	drainGolden(t, b, strings.Count(got, " ready \""))
 }
@@ -397,38 +409,9 @@ func drainGolden(t *testing.T, b *brokers, n int) {
 	}
 }
 
-// upgradeGolden restarts one node after the other with all features, or with Config.Upgraded and none. The queues stay as they are, and
-// new ones work beside them.
-func upgradeGolden(t *testing.T, b *brokers, want string, clock laterClock, bySwitch bool) {
-	c := newCallers(t, b.at(0), b.at(1), b.at(2))
-	set := bourse.Queue{Name: c.q, AtomicSet: "set", DeadLetter: bourse.DeadLetter{RoutingKey: "plain"}}
-	c.heldBackBy(c.next().Declare(c.ctx, set))
-	c.heldBackBy(c.next().Declare(c.ctx, bourse.Queue{Name: c.r, Shards: 2}))
-	c.heldBackBy(c.next().Declare(c.ctx, bourse.Queue{Name: c.r, Transient: true, AutoDelete: true}))
-	status := bourse.StatusMemory{Window: time.Hour}
-	c.heldBackBy(c.next().Declare(c.ctx, bourse.Queue{Name: c.r, Status: status}))
-	c.heldBackBy(c.next().Update(c.ctx, bourse.Queue{Name: "plain", Status: status}))
-	_, err := c.next().Reconcile(c.ctx, bourse.ReconcileOptions{})
-	c.heldBackBy(err)
-	for i := range b.all {
-		b.close(t, i)
-		b.nodes[i] = nil
-		b.cfgs[i].Upgraded = bySwitch //nolint:staticcheck // the deprecated way must keep working
-		c.ok(b.start())
-		if bySwitch {
-			pretend(b.nodes[i])
-		}
-		var err error
-		c.all[i], err = bourse.NewBroker(c.ctx, bourse.Options{Engine: b.nodes[i], Clock: clock})
-		c.ok(err)
-		b.all[i] = c.all[i]
-	}
-	for _, broker := range b.all {
-		until(t, "the node follows the new rules", func() bool { return broker.Declare(c.ctx, set) == nil })
-	}
-	if !bySwitch {
-		until(t, "all features have started", func() bool { return slices.Equal(b.nodes[0].Features(), engine.Features()) })
-	}
+// extendGolden declares a queue that the cluster's release did not know. The old queues stay as they are, and it works beside them.
+func extendGolden(t *testing.T, b *brokers, c *callers, want string) {
+	c.declare(bourse.Queue{Name: c.q, AtomicSet: "set", DeadLetter: bourse.DeadLetter{RoutingKey: "plain"}})
 	c.equal(strings.TrimSpace(want), goldenState(t, b))
 	c.put(to(c.q), "a")
 	c.ok(c.get(c.q).Reject("bad"))

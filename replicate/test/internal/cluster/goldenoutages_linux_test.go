@@ -20,7 +20,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
@@ -31,7 +30,7 @@ var goldenOutages = flag.String("golden.outages", "", "write the golden director
 const goldenOutagesNodes = 3
 
 // startGoldenOutages starts the nodes in dir. Their addresses are part of the data.
-func startGoldenOutages(t *testing.T, dir string) (*cluster, []*instance) {
+func startGoldenOutages(t *testing.T, dir string, absent ...int) (*cluster, []*instance) {
 	c := newJoinCluster(t, goldenOutagesNodes, goldenOutagesNodes)
 	c.base.Cluster = "golden"
 	c.base.Replicas = 3
@@ -39,17 +38,7 @@ func startGoldenOutages(t *testing.T, dir string) (*cluster, []*instance) {
 	for i := range c.base.Join {
 		c.base.Join[i] = fmt.Sprintf("127.83.75.%d:2687%d", i+1, i+1)
 	}
-	all := make([]*instance, len(c.base.Join))
-	errs := make([]error, len(all))
-	together(len(all), func(i int) {
-		cfg := c.base
-		cfg.Dir = filepath.Join(dir, fmt.Sprint(i+1))
-		cfg.Listen = cfg.Join[i]
-		all[i], errs[i] = c.try(cfg)
-	})
-	c.ok(errors.Join(errs...))
-	c.settle(all...)
-	return c, all
+	return c, c.startGolden(dir, absent, nil)
 }
 
 // interruptJob leaves a job in a new queue that was delivered twice. It has failed once, and then a shutdown has interrupted it.
@@ -132,7 +121,6 @@ func testOutagesGolden(t *testing.T) {
 	unpackGolden(t, "outages", dir)
 	c, all := startGoldenOutages(t, dir)
 	for _, in := range all {
-		require.Contains(t, in.node.Features(), engine.FeatureOutages)
 		for _, queue := range []string{"early", "late"} {
 			checkInterruptedJob(t, in.broker, queue)
 			stats, err := backend.PartsOf(in.broker).Backend.QueueStats(ctxOf(t), queue)

@@ -1,16 +1,20 @@
 package cluster
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate"
 )
 
 // Goal: every later release opens the directories of a placed cluster, and finds each queue on the nodes where it was. Method: as in
@@ -21,7 +25,7 @@ import (
 var goldenPlaced = flag.String("golden.placed", "", "write the golden directories of a placed cluster under this `name`")
 
 // startGoldenPlaced starts the four nodes in dir. Their addresses are part of the data.
-func startGoldenPlaced(t *testing.T, dir string) (*cluster, []*instance) {
+func startGoldenPlaced(t *testing.T, dir string, absent ...int) (*cluster, []*instance) {
 	c := newJoinCluster(t, 4, 3)
 	c.base.Cluster = "golden"
 	c.base.Replicas = 3
@@ -29,19 +33,28 @@ func startGoldenPlaced(t *testing.T, dir string) (*cluster, []*instance) {
 	for i := range c.base.Join {
 		c.base.Join[i] = fmt.Sprintf("127.83.72.%d:2684%d", i+1, i+1)
 	}
+	return c, c.startGolden(dir, absent, func(i int, cfg *replicate.Config) { cfg.Zone = fmt.Sprint("zone-", i%3) })
+}
+
+// startGolden starts a node for each Join address, except for the indexes in absent. change may be nil.
+func (c *cluster) startGolden(dir string, absent []int, change func(i int, cfg *replicate.Config)) []*instance {
 	all, errs := make([]*instance, len(c.base.Join)), make([]error, len(c.base.Join))
 	together(len(all), func(i int) {
 		cfg := c.base
 		cfg.Dir = filepath.Join(dir, fmt.Sprint(i+1))
 		cfg.Listen = cfg.Join[i]
-		cfg.Zone = fmt.Sprint("zone-", i%3)
-		all[i], errs[i] = c.try(cfg)
+		if change != nil {
+			change(i, &cfg)
+		}
+		if !slices.Contains(absent, i) {
+			all[i], errs[i] = c.try(cfg)
+		}
 	})
-	for _, err := range errs {
-		c.ok(err)
+	c.ok(errors.Join(errs...))
+	if absent == nil {
+		c.settle(all...)
 	}
-	c.settle(all...)
-	return c, all
+	return all
 }
 
 var goldenReplicas = []int{3, 3, 1, 1, 0, 0} // of the queues q0, q1 and so on
@@ -101,5 +114,38 @@ func testPlacedGolden(t *testing.T) {
 		}
 		_, err := all[0].broker.Get(ctxOf(t), queue)
 		require.ErrorIs(t, err, bourse.ErrEmpty)
+	}
+}
+
+// Each archive is opened twice. Without its second node it has the same messages as with all, and takes new ones.
+func TestGoldenClustersWithANodeAbsent(t *testing.T) {
+	t.Parallel()
+	for name, golden := range map[string]struct {
+		start  func(t *testing.T, dir string, absent ...int) (*cluster, []*instance)
+		queues []string // with three replicas
+	}{
+		"placed":     {startGoldenPlaced, []string{"q0", "q1", "q4", "q5"}},
+		"revived":    {startGoldenRevived, []string{"q", "sharded", "tenants"}},
+		"tagged":     {startGoldenPlaced, append([]string{bourse.ParkingQueue}, goldenTaggedQueues[:]...)},
+		"outages":    {startGoldenOutages, []string{"early", "late"}},
+		"resilience": {startGoldenResilience, []string{goldenRestingKinds[0].Queue, goldenRestingKinds[1].Queue}},
+	} {
+		simulateCase(t, name, func(t *testing.T) {
+			time.Sleep(10 * time.Minute) // The archives were written in the first minutes of a bubble.
+			messages := func(absent ...int) (bodies [][]string) {
+				dir := dataDir(t)
+				unpackGolden(t, name, dir)
+				c, all := golden.start(t, dir, absent...)
+				for _, queue := range golden.queues {
+					held := bodiesIn(t, all[0].broker, queue)
+					require.NotEmpty(t, held, queue)
+					bodies = append(bodies, held)
+					c.ok(all[0].broker.Publish(ctxOf(t), to(queue)))
+				}
+				together(len(c.instances), func(i int) { c.instances[i].stop() })
+				return bodies
+			}
+			require.Equal(t, messages(), messages(1))
+		})
 	}
 }

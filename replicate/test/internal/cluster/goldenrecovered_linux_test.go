@@ -3,7 +3,6 @@ package cluster
 // Goal: every later release opens what 3b12fdf3 has left after a revival and after an import. Method: as in golden_linux_test.go.
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -18,7 +17,7 @@ import (
 )
 
 // startGoldenRevived starts the five nodes in dir. Their names and addresses are part of the data.
-func startGoldenRevived(t *testing.T, dir string) (*cluster, []*instance) {
+func startGoldenRevived(t *testing.T, dir string, absent ...int) (*cluster, []*instance) {
 	c := newJoinCluster(t, 5, 5)
 	c.base.Cluster = "golden"
 	c.base.Replicas = 3
@@ -26,18 +25,7 @@ func startGoldenRevived(t *testing.T, dir string) (*cluster, []*instance) {
 	for i := range c.base.Join {
 		c.base.Join[i] = fmt.Sprintf("127.83.73.%d:2685%d", i+1, i+1)
 	}
-	all := make([]*instance, len(c.base.Join))
-	errs := make([]error, len(all))
-	together(len(all), func(i int) {
-		cfg := c.base
-		cfg.Dir = filepath.Join(dir, fmt.Sprint(i+1))
-		cfg.Listen = cfg.Join[i]
-		cfg.Name = fmt.Sprint("node-", i+1)
-		all[i], errs[i] = c.try(cfg)
-	})
-	c.ok(errors.Join(errs...))
-	c.settle(all...)
-	return c, all
+	return c, c.startGolden(dir, absent, func(i int, cfg *replicate.Config) { cfg.Name = fmt.Sprint("node-", i+1) })
 }
 
 // requireDrains acks all that a queue delivers, and compares the bodies.

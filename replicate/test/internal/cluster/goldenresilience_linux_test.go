@@ -11,7 +11,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,7 +18,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -29,7 +27,7 @@ var goldenResilience = flag.String("golden.resilience", "", "write the golden di
 var goldenRestingKinds = []bourse.Kind[int]{{Name: "new", Queue: "early"}, {Name: "new", Queue: "late"}}
 
 // startGoldenResilience starts the nodes in dir. Their addresses are part of the data.
-func startGoldenResilience(t *testing.T, dir string) (*cluster, []*instance) {
+func startGoldenResilience(t *testing.T, dir string, absent ...int) (*cluster, []*instance) {
 	c := newJoinCluster(t, 3, 3)
 	c.base.Cluster = "golden"
 	c.base.Replicas = 3
@@ -38,17 +36,7 @@ func startGoldenResilience(t *testing.T, dir string) (*cluster, []*instance) {
 	for i := range c.base.Join {
 		c.base.Join[i] = fmt.Sprintf("127.83.76.%d:2688%d", i+1, i+1)
 	}
-	all := make([]*instance, len(c.base.Join))
-	errs := make([]error, len(all))
-	together(len(all), func(i int) {
-		cfg := c.base
-		cfg.Dir = filepath.Join(dir, fmt.Sprint(i+1))
-		cfg.Listen = cfg.Join[i]
-		all[i], errs[i] = c.try(cfg)
-	})
-	c.ok(errors.Join(errs...))
-	c.settle(all...)
-	return c, all
+	return c, c.startGolden(dir, absent, nil)
 }
 
 // restJob enqueues a job, and refuses it until it rests. The backoffs of a Work would take ten minutes, whose ticks would fill the archive.
@@ -114,7 +102,6 @@ func testResilienceGolden(t *testing.T) {
 	unpackGolden(t, "resilience", dir)
 	c, all := startGoldenResilience(t, dir)
 	ctx := ctxOf(t)
-	require.Contains(t, all[0].node.Features(), engine.FeatureResilience)
 	for _, queue := range []string{"local early", "local late"} {
 		until(t, queue+" has ended with its session", func() bool {
 			_, err := all[1].broker.QueueStatsContext(ctx, queue)

@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
@@ -82,7 +81,6 @@ func testTaggedGolden(t *testing.T) {
 	unpackGolden(t, "tagged", dir)
 	c, all := startGoldenPlaced(t, dir)
 	for _, in := range all { // nodes with and without a replica
-		require.Contains(t, in.node.Features(), engine.FeatureTaggedState)
 		parking, _ := inspect.Queue(t, in.broker, bourse.ParkingQueue)
 		require.EqualValues(t, 1000, parking.MaxMessages)
 		for i, queue := range goldenTaggedQueues {

@@ -1,53 +1,15 @@
 package cluster
 
 import (
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate"
 )
 
-// Goal: the pause and the limits of a message group wait for all members, and then last in a cluster. Method: three nodes in virtual time.
+// Goal: the pause and the limits of a message group last in a cluster. Method: three nodes in virtual time.
 // internal/test/jobtest has what they do.
-
-func TestGroupControlsWaitForTheLastMember(t *testing.T) {
-	simulate(t, testGroupControlsWaitForTheLastMember)
-}
-
-// startWithOneLacking starts three brokers, of which the third has only the features before f. The callers use the other two.
-func startWithOneLacking(t *testing.T, f engine.Feature) (*brokers, *callers) {
-	b := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}
-	c := newCallers(t)
-	c.ok(b.start())
-	t.Cleanup(func() { b.closeAll(t) })
-	pretend(b.nodes[2], engine.Features()[:slices.Index(engine.Features(), f)]...)
-	for _, n := range b.nodes[:2] {
-		until(t, "the others know", func() bool { return slices.Equal(n.Lacking(f), []uint64{3}) })
-	}
-	for i := range b.nodes {
-		b.openAt(c, i)
-	}
-	c.all = slices.Clone(b.all[:2])
-	return b, c
-}
-
-func testGroupControlsWaitForTheLastMember(t *testing.T) {
-	b, c := startWithOneLacking(t, engine.FeatureTenants)
-	c.declare(bourse.Queue{Name: c.q})
-	c.equal("[3]", c.heldBackBy(b.at(0).PauseGroup(c.ctx, c.q, "g")))
-	c.equal("[3]", c.heldBackBy(b.at(1).ResumeGroup(c.ctx, c.q, "g")))
-	c.equal("[3]", c.heldBackBy(b.at(0).SetGroupLimits(c.ctx, c.q, "g", bourse.GroupLimits{})))
-	listed, err := b.at(0).ConfiguredGroups(c.ctx, c.q, "", 1)
-	c.equal("0 <nil>", len(listed), err)
-	pretend(b.nodes[2], engine.Features()...)
-	for _, n := range b.nodes {
-		until(t, "all have it", func() bool { return n.Lacking(engine.FeatureTenants) == nil })
-	}
-	c.ok(b.at(1).PauseGroup(c.ctx, c.q, "g"))
-}
 
 func TestGroupControlsOutlastSnapshotsAndBackups(t *testing.T) {
 	simulateLong(t, testGroupControlsOutlastSnapshotsAndBackups)

@@ -44,21 +44,6 @@ func TestDefaultGroups(t *testing.T) {
 		c.ok(all[0].broker.Declare(ctxOf(t), bourse.Queue{Name: "wide", Shards: 5}))
 		require.Equal(t, 2, groupsOf(all[0].node))
 	})
-	simulateCase(t, "a cluster from before", func(t *testing.T) {
-		c := newJoinCluster(t, 3, 3)
-		c.base.Groups = 0
-		features := engine.Features()
-		c.prepare = func(cfg *replicate.Config) {
-			seamsIn(cfg).Features = func() []engine.Feature { return features[:slices.Index(features, engine.FeatureOutages)] }
-		}
-		all := c.form()
-		c.declareAll(all[0], 0, "old")
-		c.prepare = nil
-		c.restart(all)
-		until(t, "the upgrade", func() bool { return slices.Equal(features, all[0].node.Features()) })
-		c.declareAll(all[0], 0, queueNames(5)...)
-		require.Equal(t, 6, groupsOf(all[0].node))
-	})
 }
 
 func TestARestoreKeepsTheGroupsOfItsBackup(t *testing.T) {
@@ -90,7 +75,7 @@ func TestARestoreKeepsTheGroupsOfItsBackup(t *testing.T) {
 	})
 }
 
-// withoutGroupCount returns a backup as an earlier release has written it.
+// withoutGroupCount returns a backup that does not record its number of groups.
 func withoutGroupCount(t *testing.T, backup []byte) []byte {
 	h, err := tar.NewReader(bytes.NewReader(backup)).Next()
 	require.NoError(t, err)

@@ -2,75 +2,16 @@ package cluster
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/lni/dragonboat/v4"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 )
 
-// Goal: the options of single jobs wait for the last member, and what they store outlasts leaders, as a Wait does. Method: a node that
-// announces fewer features; leaders that move; a node that skips the end of a job by a snapshot. Package jobtest has the behaviour itself.
-
-func TestJobOptionsWaitForTheLastMember(t *testing.T) {
-	simulate(t, testJobOptionsWaitForTheLastMember)
-}
-
-func testJobOptionsWaitForTheLastMember(t *testing.T) {
-	b := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}
-	c := newCallers(t)
-	c.ok(b.start())
-	t.Cleanup(func() { b.closeAll(t) })
-	pretend(b.nodes[2], engine.Features()[:slices.Index(engine.Features(), engine.FeatureWorkflows)]...)
-	for _, n := range b.nodes[:2] {
-		until(t, "the others know", func() bool { return slices.Equal(n.Lacking(engine.FeatureWorkflows), []uint64{3}) })
-	}
-	for i := range b.nodes {
-		b.openAt(c, i)
-	}
-	c.all = slices.Clone(b.all[:2])
-	c.declare(bourse.Queue{Name: c.q, AckDeadline: bourse.MaxAckDeadline})
-	c.put(to(c.q), "a")
-	d, err := c.next().Get(c.ctx, c.q)
-	c.ok(err)
-	own := bourse.Message{RoutingKey: c.q, MaxRetries: 1}
-	uses := []func() error{
-		func() error { return c.next().Publish(c.ctx, own) },
-		func() error {
-			return c.next().Publish(c.ctx, bourse.Message{RoutingKey: c.q, Retry: &bourse.Backoff{}})
-		},
-		func() error { return c.next().PublishAtomic(c.ctx, []bourse.Message{own}) },
-		func() error {
-			return c.next().Declare(c.ctx, bourse.Schedule{Name: "s", Every: time.Hour, Message: own})
-		},
-		func() error { return d.SaveProgress(c.ctx, bourse.Progress{Done: 1}) },
-		func() error { return c.next().Update(c.ctx, bourse.Queue{Name: c.q, Concurrency: 5}) },
-		func() error {
-			return c.next().Update(c.ctx, bourse.Schedule{Name: "s", Every: time.Minute, Message: own})
-		},
-	}
-	for i, q := range []bourse.Queue{
-		{GroupRate: bourse.Rate{Deliveries: 1}}, {BackoffFreesGroup: true}, {Dedup: bourse.Dedup{UntilStarted: true}},
-		{Dedup: bourse.Dedup{UntilDone: true, OnDuplicate: bourse.DebounceWaiting}},
-		{Status: bourse.StatusMemory{Window: time.Hour, List: true}},
-	} {
-		q.Name = fmt.Sprint("new", i)
-		uses = append(uses, func() error { return c.next().Declare(c.ctx, q) })
-	}
-	for _, use := range uses {
-		c.equal("[3]", c.heldBackBy(use()))
-	}
-	pretend(b.nodes[2], engine.Features()...)
-	for _, n := range b.nodes {
-		until(t, "all have it", func() bool { return n.Lacking(engine.FeatureWorkflows) == nil })
-	}
-	for _, use := range uses {
-		c.ok(use())
-	}
-}
+// Goal: what the options of single jobs store outlasts leaders, as a Wait does. Method: leaders that move; a node that skips the end of a
+// job by a snapshot. Package jobtest has the behaviour itself.
 
 func TestJobWaitOutlastsLeadersAndSnapshots(t *testing.T) {
 	simulate(t, testJobWaitOutlastsLeadersAndSnapshots)

@@ -3,16 +3,15 @@ package cluster
 import (
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 )
 
-// Goal: every node lists the job problems that one of them has met, once all members know how.
+// Goal: every node lists the job problems that one of them has met.
 func TestJobProblemsReachEveryNode(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		b, c, upgrade := startWithout(t, engine.FeatureTaggedState)
+		b := startBrokers(t)
+		c := newCallers(t, b.all...)
 		listedAt := func(i int) bool {
 			stats, err := b.all[i].StatsContext(c.ctx)
 			c.ok(err)
@@ -23,10 +22,6 @@ func TestJobProblemsReachEveryNode(t *testing.T) {
 		c.ok(b.all[0].Declare(c.ctx, bourse.Queue{Name: c.q}))
 		_, err := b.all[0].Enqueue(c.ctx, c.q, bourse.Message{Priority: 1})
 		c.ok(err)
-		time.Sleep(time.Second)
-		c.equal("true false", listedAt(0), listedAt(1))
-
-		upgrade()
 		until(t, "all nodes list it", func() bool { return listedAt(0) && listedAt(1) && listedAt(2) })
 		b.close(t, 0)
 		until(t, "it ends with its node", func() bool { return !listedAt(1) })

@@ -118,7 +118,7 @@ func ackedIn(t *testing.T, in *instance, queues []string) (acked uint64) {
 	return acked
 }
 
-// A node that only calls HandOver looks like one of an earlier release whose stop hangs: it never says that it has finished.
+// A node that only calls HandOver looks like one whose stop hangs: it never says that it has finished.
 func TestAStopWaitsOnlyWhileThatHelps(t *testing.T) {
 	const ownStop = 500 * time.Millisecond // to commit the last commands and to hand over
 	for name, test := range map[string]struct {

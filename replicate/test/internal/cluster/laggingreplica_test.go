@@ -20,15 +20,14 @@ func publish(t *testing.T, s *testkit.Stream, n int, logs []logapi.Log) {
 
 // Goal: a replica that missed so much that the log behind it is gone gets a snapshot from
 // another node, with the kept commands, and ends in the same state. So it is between
-// nodes with this transport and log, and with those of earlier releases.
+// nodes with this log store, and with Dragonboat's.
 func TestLaggingReplica(t *testing.T) {
 	t.Parallel()
-	for name, earlier := range map[string][]uint64{"alike": nil, "to earlier": {3}, "from earlier": {1, 2}} {
+	for name, pebble := range map[string][]uint64{"alike": nil, "to Pebble": {3}, "from Pebble": {1, 2}} {
 		for _, how := range []string{"plain", "TLS"} {
-			testkit.RunCase(t, name+" "+how, earlier != nil, func(t *testing.T) {
+			testkit.RunCase(t, name+" "+how, pebble != nil, func(t *testing.T) {
 				c := newCluster(t)
-				c.earlier = earlier
-				c.pebble = earlier
+				c.pebble = pebble
 				if how == "TLS" {
 					c.secure(t)
 				}

@@ -8,7 +8,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"slices"
 	"testing"
 	"time"
 
@@ -17,7 +16,6 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate"
 )
 
@@ -126,15 +124,6 @@ func TestWhichExclusiveQueuesAreLocal(t *testing.T) {
 		"placed":          {func(r *machineRoom) { r.base.Replicas = 1 }, true},
 		"only the owner":  {only(true), true},
 		"only the others": {only(false), false},
-		"an older member": {func(r *machineRoom) {
-			prepare := r.prepare
-			r.prepare = func(cfg *replicate.Config) {
-				prepare(cfg)
-				if all := engine.Features(); cfg.Listen == r.base.Join[2] {
-					seamsIn(cfg).Features = func() []engine.Feature { return all[:slices.Index(all, engine.FeatureResilience)] }
-				}
-			}
-		}, false},
 	} {
 		simulateCase(t, name, func(t *testing.T) {
 			const messages = 20

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -175,38 +174,6 @@ func (p *pods) problemsOf(in *instance) string {
 		texts = append(texts, problem.Text)
 	}
 	return strings.Join(texts, "\n")
-}
-
-func TestNamesWaitForTheirFeature(t *testing.T) {
-	simulate(t, testNamesWaitForTheirFeature)
-}
-
-func testNamesWaitForTheirFeature(t *testing.T) {
-	p, l := newPods(t), newCallers(t)
-	p.base.Expect = 1
-	exits := p.prepare
-	p.prepare = func(cfg *replicate.Config) {
-		exits(cfg)
-		seamsIn(cfg).Features = func() []engine.Feature {
-			return engine.Features()[:slices.Index(engine.Features(), engine.FeatureNamedNodes)]
-		}
-	}
-	first := p.upAt(p.volume("web-0"), "")
-	p.await(1, first)
-	second := p.upAt(p.volume("web-1"), "")
-	p.await(1, first, second)
-	m, _ := partsOf(first.node).cluster.Table().Member(second.node.Node())
-	l.equal("web-0 web-1 false", namesOf(first), m.Named || m.NodeName != "")
-	l.equal("true", strings.Contains(p.log.text(), "has not started the feature named_nodes"))
-
-	p.prepare = exits
-	p.down(first, second)
-	p.up(first.cfg, second.cfg)
-	last := p.instances[len(p.instances)-1]
-	until(t, "the table has the name", func() bool {
-		m, _ := partsOf(last.node).cluster.Table().Member(second.node.Node())
-		return m.Named
-	})
 }
 
 func TestFixedMembersShowTheirNames(t *testing.T) { simulate(t, testFixedMembersShowTheirNames) }

@@ -65,7 +65,7 @@ func testMembersMove(t *testing.T) {
 		l.verifyAt(i)
 
 		want := fmt.Sprint(partsOf(c.nodes[2]).cluster.RaftAddresses())
-		// As after Replace by an earlier release, which saves no addresses.
+		// As in a directory without saved addresses.
 		found, _ := partsOf(c.nodes[i]).starter.StoredAddresses(partsOf(c.nodes[i]).host.LogStore(), 0, datadir.Addresses{})
 		l.equal(want+" "+want, partsOf(c.nodes[i]).cluster.RaftAddresses(), found)
 	}

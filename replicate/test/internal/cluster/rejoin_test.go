@@ -295,18 +295,3 @@ func testCloneEvictsNoMember(t *testing.T) {
 	}
 	l.equal("0 true", recordOf(c.nodes[2]).Generation, partsOf(c.nodes[2]).identity.Votes())
 }
-
-// Node 3 has the transport of an earlier release, and has never had a leader.
-func TestFoundingBesideEarlierRelease(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t)
-	for _, cfg := range c.cfgs {
-		benchMust(os.MkdirAll(cfg.Dir, 0o700))
-	}
-	c.earlier = []uint64{3}
-	c.noWait = true
-	benchMust(c.start())
-	logs, ms := c.openAll()
-	publish(t, testkit.NewStream(t), 10, logs)
-	agree(t, ms)
-}

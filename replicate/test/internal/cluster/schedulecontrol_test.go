@@ -5,25 +5,11 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate"
 )
 
-// Goal: the controls of schedules and Reschedule wait for the upgrade of all members, and their effects outlast leaders and backups.
-
-func TestScheduleControlsWaitForTheLastMember(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		b, c := startWithOneLacking(t, engine.FeatureTaggedState)
-		s := bourse.Schedule{Name: "s", Every: time.Hour, Message: bourse.Message{RoutingKey: c.q}}
-		c.declare(bourse.Queue{Name: c.q, Status: bourse.StatusMemory{Window: time.Hour}}, s)
-		c.ok(b.at(0).Publish(c.ctx, bourse.Message{RoutingKey: c.q, ID: "job"}))
-		c.equal("[3]", c.heldBackBy(b.at(1).Reschedule(c.ctx, c.q, "job", time.Now())))
-		c.equal("[3]", c.heldBackBy(b.at(0).PauseSchedule(c.ctx, "s")))
-		s.SkipIfUnfinished = true
-		c.equal("[3]", c.heldBackBy(b.at(0).Update(c.ctx, s)))
-	})
-}
+// Goal: the effects of the controls of schedules outlast leaders and backups.
 
 func TestScheduleControlsOutlastLeadersAndBackups(t *testing.T) {
 	simulate(t, func(t *testing.T) {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
@@ -127,28 +126,6 @@ func TestTheJobsOfADeadClientOutliveItsNodeForOneLease(t *testing.T) {
 		b.close(t, 0)
 		brokertest.Elapse(clientLease / 2)
 		c.equal("1", brokertest.Stats(t, b.at(1), c.q).Unacked)
-		until(t, "the job is requeued", func() bool { return brokertest.Stats(t, b.at(1), c.q).Ready == 1 })
-	})
-}
-
-// A member without the feature would stop at the first command of a lease.
-func TestSessionsEndWithTheirServerUntilTheLastMemberIsUpgraded(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		b, c := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}, newCallers(t)
-		c.ok(b.start())
-		t.Cleanup(func() { b.closeAll(t) })
-		pretend(b.nodes[2], engine.FeatureAnyNode, engine.FeatureJobRules, engine.FeatureClients)
-		for _, n := range b.nodes[:2] {
-			until(t, "the member is reported", func() bool { return oldReleaseText(n, 3) != "" })
-		}
-		for i := range b.nodes {
-			b.openAt(c, i)
-		}
-		l, client := newBalancer(t, b.all)
-		_, long := holdOne(t, c, client)
-		l.node.Store(1)
-		c.ok(l.servers[0].Shutdown(c.ctx))
-		c.is(long.AckSync(c.ctx), bourse.ErrStaleDelivery)
 		until(t, "the job is requeued", func() bool { return brokertest.Stats(t, b.at(1), c.q).Ready == 1 })
 	})
 }

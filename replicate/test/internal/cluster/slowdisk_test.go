@@ -122,8 +122,8 @@ func TestAVerySlowDiskLeavesItsNodeReady(t *testing.T) {
 	})
 }
 
-// A node that does not pace is like one of an earlier release: it sets no marks, and passes those of others to Dragonboat.
-func TestSlowDisksWithEarlierReleases(t *testing.T) {
+// A node that does not pace is like one with a Pebble store: it sets no marks, and passes those of others to Dragonboat.
+func TestSlowDisksWithUnpacedNodes(t *testing.T) {
 	cases := map[string][]int{"leader": {atLeader}}
 	if *long {
 		cases["follower"] = []int{atFollower}

@@ -46,7 +46,7 @@ type slowCluster struct {
 type slowSetUp struct {
 	hop     time.Duration
 	leaders []int // of each queue
-	unpaced []int // the nodes that behave like an earlier release
+	unpaced []int // the nodes that do not pace
 }
 
 func startSlowCluster(t *testing.T, setUp slowSetUp) *slowCluster {

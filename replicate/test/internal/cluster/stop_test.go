@@ -152,27 +152,6 @@ func testFixedMembersReserveNothing(t *testing.T) {
 	require.ErrorContains(t, err, "Config.Join")
 }
 
-func TestAnOldMemberBlocksReservations(t *testing.T) {
-	simulateLong(t, testAnOldMemberBlocksReservations)
-}
-
-func testAnOldMemberBlocksReservations(t *testing.T) {
-	c := newJoinCluster(t, 3, 3)
-	c.prepare = func(cfg *replicate.Config) {
-		if cfg.Listen == c.base.Join[2] {
-			seamsIn(cfg).Features = func() []engine.Feature {
-				return slices.DeleteFunc(engine.Features(), func(f engine.Feature) bool { return f == engine.FeatureNamedNodes })
-			}
-		}
-	}
-	all := c.form()
-	require.ErrorIs(t, all[0].reserveNow(t, 0), bourse.ErrOldMember)
-	added := c.add(all[0])
-	c.await(3, append(all, added)...)
-	m, _ := partsOf(all[0].node).cluster.Table().Member(added.node.Node())
-	require.False(t, m.Newcomer, "the old member would drop the field")
-}
-
 func TestANewcomerWaitsForADeadMember(t *testing.T) {
 	simulateLong(t, testANewcomerWaitsForADeadMember)
 }

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"errors"
 	"io"
 	"net"
 	"os"
@@ -161,23 +160,6 @@ func testWrongSecretBehindFiles(t *testing.T) {
 	newCallers(t).ok(c.start())
 	reports(t, c.nodes[0], 3, "only PreviousSecret or PEM files connect them")
 	reports(t, c.nodes[2], 1, "only PreviousSecret or PEM files connect them")
-}
-
-// Nodes 1 and 2 have the transport of an earlier release, which knows only PEM files.
-func TestSecretBesideEarlierRelease(t *testing.T) {
-	t.Parallel()
-	c, l := newCluster(t), newCallers(t)
-	c.secure(t)
-	c.earlier = []uint64{1, 2}
-	c.cfgs[2].Secret = testSecret
-	l.ok(c.start())
-	logs, ms := c.openAll()
-	publish(t, testkit.NewStream(t), 10, logs)
-	agree(t, ms)
-
-	_, cert, key := testkit.NewCA(t).Issue(t)
-	l.ok(errors.Join(os.Rename(key, c.cfgs[2].KeyFile), os.Rename(cert, c.cfgs[2].CertFile)))
-	reports(t, c.nodes[2], 3, "refuses the certificate of node 3")
 }
 
 // The CA is replaced while the nodes run, but node 3 keeps its old certificate for too long.
