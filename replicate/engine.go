@@ -73,7 +73,7 @@ func (n *Node) DefaultGroups() int {
 	return max(minGroups, n.cfg.Expect, len(n.cluster.Members()))
 }
 
-// Groups returns Config.Groups, or its default in a cluster that has had queues under an earlier release.
+// Groups returns Config.Groups, or its default in a cluster that had queues before machine.RulesOutages.
 func (n *Node) Groups() int {
 	if n.moreGroups && n.cluster.Placed() {
 		return placement.DefaultGroups(len(n.cluster.Members()))

@@ -15,7 +15,7 @@ import (
 // The follower caches the batches that it proposes for a while, and marks the proposal with hintKept. The first time that the leader sends
 // such an entry to that follower, it sends only the header of the batch, which names the stream, the sequence and the attempt. If the
 // follower no longer has the batch, it drops the message, and Raft sends the whole entry again. Messages with elided entries go in a
-// frameElided, which earlier releases refuse.
+// frameElided.
 type elider struct {
 	mu     sync.Mutex // guards below; leaf
 	own    batchCache // batches that this node has proposed

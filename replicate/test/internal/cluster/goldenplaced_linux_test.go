@@ -149,3 +149,20 @@ func TestGoldenClustersWithANodeAbsent(t *testing.T) {
 		})
 	}
 }
+
+// The archive is from before the default of Config.Groups became one group for each node.
+func TestPlacedGoldenKeepsItsDefaultGroups(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		dir := dataDir(t)
+		unpackGolden(t, "placed", dir)
+		c, all := startGoldenPlaced(t, dir)
+		before := groupsOf(all[0].node)
+		for _, in := range all {
+			in.cfg.Groups = 0
+		}
+		together(len(all), func(i int) { all[i].stop() })
+		together(len(all), func(i int) { all[i] = c.run(all[i].cfg) })
+		c.declareAll(all[0], 0, "a", "b", "c", "d", "e")
+		require.Equal(t, before+5, groupsOf(all[0].node))
+	})
+}

@@ -18,8 +18,8 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// Goal: no single command iterates over thousands of declarations on any replica of the metadata group. A replica that makes no drafts, as
-// in an earlier release, reaches the same state. Method: the replicas count the work that was done inside commands.
+// Goal: no single command iterates over thousands of declarations on any replica of the metadata group. A replica that makes no drafts
+// reaches the same state. Method: the replicas count the work that was done inside commands.
 
 // drafted is three brokers, and a machine of the test that gets the log of the metadata group and nothing else.
 type drafted struct {

@@ -46,7 +46,7 @@ func TestAWeakSecretFormsNoCluster(t *testing.T) {
 	})
 }
 
-// A rotation stands in for the earlier release that has formed a cluster with the weak secret.
+// A rotation stands in for a cluster that was formed with the weak secret.
 func TestAnEmptyNodeJoinsAClusterWithAWeakSecret(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := newJoinCluster(t, 1, 1)

@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse/replicate"
 )
 
-// The directories of earlier releases, with both log stores, are read under another host name and path.
+// The golden directories, with both log stores, are read under another host name and path.
 func TestStoppedGoldenDirectories(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"killed", "groups", "log"} {

@@ -44,7 +44,7 @@ type transients struct {
 	archive int // the sequence number of the last message that was read from app.Archive
 }
 
-// drawTransient turns the workload on if the spec allows it. Other runs never have the option, so they can have older releases.
+// drawTransient turns the workload on if the spec allows it. Other runs never have the option.
 func (r *run) drawTransient() {
 	if !r.Transient || !r.has(cluster) {
 		return
