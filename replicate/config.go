@@ -135,7 +135,7 @@ type Config struct {
 	//
 	// The default is the largest of 3, Expect and the number of members, for each value of Queue.Replicas, and a sharded queue may add a
 	// group for each shard. A group occupies as many nodes as it has replicas. So if the queues of three nodes are to spread over more than
-	// nine, set Groups before they are declared. In a cluster that has had queues under an earlier release, the default is 32, or with
+	// nine, set Groups before they are declared. A cluster that was founded with another default keeps it: 32, or with
 	// Replicas 8 for each node if that is more.
 	Groups int
 
