@@ -37,7 +37,7 @@ const flagsFile = `{"exchanges":[
 	{"name":"quorum","arguments":{"x-single-active-consumer":true,"x-queue-type":"quorum"}},
 	{"name":"ruled"}]}`
 
-// flagsEarlier is what earlier releases made of flagsFile, and flagsLeftOut lists what it lacks.
+// flagsEarlier is what old directories hold for flagsFile, and flagsLeftOut lists what it lacks.
 var (
 	flagsEarlier = []bourse.Declaration{
 		bourse.Exchange{Name: "flags", Kind: bourse.Fanout}, bourse.Exchange{Name: "later", Kind: bourse.Topic},
@@ -60,7 +60,7 @@ func importForAMQP(t *testing.T, b *bourse.Broker, file string) admin.Definition
 	return d
 }
 
-// Programs declare this result at every start, over what an earlier release has stored.
+// Programs declare this result at every start, over what an old directory holds.
 func TestDefinitionsDefaultIsThatOfEarlierReleases(t *testing.T) {
 	read, err := admin.ReadDefinitions(strings.NewReader(flagsFile), "")
 	require.NoError(t, err)

@@ -157,7 +157,7 @@ func TestPlacementMetrics(t *testing.T) {
 
 func TestReplicasSetting(t *testing.T) {
 	f, _ := newPlacedFixture(t, bourse.Queue{Name: "old"})
-	f.ok(`PUT /queues/old {"replicas":4}`).has(t, `{"replicas":null}`) // the number of members, which earlier releases asked for
+	f.ok(`PUT /queues/old {"replicas":4}`).has(t, `{"replicas":null}`) // the number of members
 	f.ok(`PUT /queues/new {"replicas":4}`).has(t, `{"replicas":null}`)
 	f.ok(`POST /cluster/rebalance {"replicas":3}`)
 	f.ok(`PUT /queues/old {"replicas":3}`).has(t, `{"replicas":null}`)

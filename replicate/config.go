@@ -156,13 +156,6 @@ type Config struct {
 	// old_release, and calls that need one return ErrOldMember. It stops no feature that has started, and a new cluster starts with all.
 	HoldFeatures bool
 
-	// Upgraded asserts that every member runs a release that has this field. From then on every node takes calls for every queue, and
-	// releases without the field cannot read the data any more.
-	//
-	// Deprecated: Leave it unset, and upgrade all members. A cluster enables new features by itself as soon as all members support them.
-	// Upgraded matters only while members run an early release that does not announce its features; see docs/reference/upgrading.md.
-	Upgraded bool
-
 	// NoRejoin disables the automatic rejoin of a node whose directory is empty, corrupt or stale. You must then call Replace.
 	// It also makes Start return ErrRemoved for a node that has left or that an operator has removed.
 	NoRejoin bool

@@ -56,9 +56,6 @@ func (n *Node) ClusterID() uint64 {
 	return record.Cluster
 }
 
-// Upgraded returns Config.Upgraded.
-func (n *Node) Upgraded() bool { return n.cfg.Upgraded }
-
 // Lease returns how long a node may be unreachable before the other nodes requeue its unacked deliveries.
 func (n *Node) Lease() time.Duration { return n.cfg.timing().Lease() }
 

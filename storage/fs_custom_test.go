@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Goal: an FS that was written for an earlier release does what it did.
+// Goal: an FS that a program has written itself works with only the methods that it must have.
 
 // unlocked is an FS for one process, which has nothing to lock.
 type unlocked struct{ FS }

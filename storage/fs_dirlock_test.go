@@ -16,7 +16,7 @@ import (
 )
 
 // Goal: whatever happens to the file LOCK, only one process confirms writes to a directory. Method: real directories. A second Open in this
-// process locks as another process would, and lockAlone does what earlier releases do.
+// process locks as another process would, and lockAlone locks only the file.
 
 // lockHolder is an open log.
 type lockHolder struct {
@@ -117,7 +117,7 @@ func TestOwnerYieldsToAnEarlierRelease(t *testing.T) {
 	}
 }
 
-// The owner is of an earlier release, and shares the directory.
+// The owner locks only the file, and shares the directory.
 func TestSocketShowsAnOwner(t *testing.T) {
 	o := newLockHolder(t)
 	require.NoError(t, o.Close())

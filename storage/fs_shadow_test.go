@@ -167,7 +167,7 @@ func TestShadowLock(t *testing.T) {
 	require.ErrorIs(t, err, ErrLocked)
 	require.ErrorContains(t, err, fmt.Sprintf("process %d on ", os.Getpid()))
 	require.NoError(t, writer.Close())
-	require.NoError(t, os.WriteFile(name, nil, 0o600)) // as earlier releases leave it
+	require.NoError(t, os.WriteFile(name, nil, 0o600))
 	one, err := Shadow().Lock(name)
 	require.NoError(t, err)
 	_, err = OS.Lock(name)

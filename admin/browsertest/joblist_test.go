@@ -98,7 +98,7 @@ func TestAQueueShowsTheSameList(t *testing.T) {
 		"&state=dead":             "bounced-0 bounced-1",
 		"&kind=invoice":           "due-0 due-1 failing-0",
 		"&header=tenant%3Dglobex": "bounced-1 due-1",
-		"&state=ready":            "due-1", // this and the rest are addresses of earlier releases
+		"&state=ready":            "due-1", // this and the rest are old addresses, which bookmarks may have
 		"&state=unacked":          "due-0",
 		"&state=delayed":          "failing-0",
 		"&waiting=retrying":       "failing-0",

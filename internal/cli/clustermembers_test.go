@@ -100,7 +100,6 @@ func TestClusterRefusals(t *testing.T) {
 	p.at = served(t, admin.Handler(p.b, admin.Options{BehindLogin: true, ReadOnly: true}))
 	p.fails("read-only", "cluster", "remove", "3")
 	running(t, t.TempDir()).fails("single process", "cluster", "voters", "3")
-	answering(t, `{"clustered":true}`).fails("earlier release", "cluster", "remove", "3")
 	answering(t, `{"clustered":true,"voters":3,"members":[{"node":"5","address":"a:1","state":"down"},`+
 		`{"node":"6","address":"a:1","state":"up"}]}`).fails("nodes 5 (down) and 6 (up); name one of them", "cluster", "remove", "a:1")
 }

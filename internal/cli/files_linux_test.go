@@ -187,7 +187,7 @@ func TestGroupTakesTurns(t *testing.T) {
 	}
 }
 
-// Earlier releases made all files private to the user who ran them.
+// In an old directory, all files are private to the user who ran the broker.
 func TestErrorNamesTheRemedy(t *testing.T) {
 	service := process{User: serviceUser}
 	for _, c := range []struct {

@@ -25,7 +25,6 @@ type ClusterNode interface {
 	Lease() time.Duration
 	// Slept returns for how long the computer has been suspended, excluding what Go's monotonic clock has counted.
 	Slept() time.Duration
-	Upgraded() bool
 	Share()
 
 	// Groups returns the number of Raft groups over which the broker spreads new queues, at least 1.

@@ -84,7 +84,7 @@ func TestDefinitionsDefaultQueueType(t *testing.T) {
 	require.Contains(t, notesOf(t, d), "queue plain")
 }
 
-// Earlier releases read every queue without a type as classic.
+// In an old directory, every queue that was imported without a type is classic.
 func TestDefinitionsDefaultQueueTypeKeepsExistingQueues(t *testing.T) {
 	for _, typ := range []string{`"quorum"`, `"stream"`} {
 		b := declaredBroker(t, classicByPolicy("plain"), classicByPolicy("named"), classicByPolicy("auto"), classicByPolicy("transient"))

@@ -1,6 +1,6 @@
 package definitions_test
 
-// Goal: RabbitMQ 4.3 accepts an export, and the exports of earlier releases still import. Method: the rules of RabbitMQ 4.3 for declaring a
+// Goal: RabbitMQ 4.3 accepts an export, and exports in the old format still import. Method: the rules of RabbitMQ 4.3 for declaring a
 // queue, as a table. Package admin tests round trips through the API.
 
 import (

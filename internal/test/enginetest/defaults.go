@@ -46,7 +46,6 @@ func (*Member) Node() uint64                                      { return 1 }
 func (*Member) ClusterID() uint64                                 { return 0 }
 func (*Member) Lease() time.Duration                              { return time.Hour }
 func (*Member) Slept() time.Duration                              { return 0 }
-func (*Member) Upgraded() bool                                    { return true }
 func (*Member) Share()                                            {}
 func (*Member) Groups() int                                       { return 1 }
 func (*Member) DefaultGroups() int                                { return 0 }

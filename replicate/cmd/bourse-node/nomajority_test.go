@@ -62,7 +62,7 @@ func TestWithoutAMajority(t *testing.T) {
 
 func TestEveryFieldOfConfigHasAnOption(t *testing.T) {
 	without := []string{
-		"NodeID", "RaftAddress", "Members", "Upgraded", // for fixed members and early releases, which this program does not run
+		"NodeID", "RaftAddress", "Members", // for fixed members, which this program does not run
 		"InsecureLoopback", "Logger", "KeepLeaders", "OnFailure", // for tests and programs
 		"SnapshotBytes", "CacheBytes", // no remedy needs them
 	}
