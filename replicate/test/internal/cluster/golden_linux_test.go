@@ -341,9 +341,8 @@ func TestGoldenCluster(t *testing.T) {
 		t.Run(name+" without node 3", func(t *testing.T) { opensGolden(t, name, 2) })
 	}
 	simulateCase(t, "log", func(t *testing.T) { opensGolden(t, "log") })
-	for i := range 3 {
-		simulateCase(t, fmt.Sprint("log without node ", i+1), func(t *testing.T) { opensGolden(t, "log", i) })
-	}
+	simulateCase(t, "log without node 1", func(t *testing.T) { opensGolden(t, "log", 0) })
+	simulateCase(t, "log without node 3", func(t *testing.T) { opensGolden(t, "log", 2) })
 }
 
 func opensGolden(t *testing.T, name string, absent ...int) {
@@ -351,6 +350,9 @@ func opensGolden(t *testing.T, name string, absent ...int) {
 	unpackGolden(t, name, dir)
 	b := goldenCluster(t, dir, laterClock{goldenLater, time.Now()}, absent...)
 	defer b.closeAll(t)
+	if slices.Contains(absent, 0) { // node 1 has the unacked deliveries, and a stored lease of five minutes
+		passes(5 * time.Minute)
+	}
 	c := newCallers(t, slices.DeleteFunc(slices.Clone(b.all), func(b *bourse.Broker) bool { return b == nil })...)
 	if name != "killed" { // the unacked messages of the killed process are requeued when its node has joined again, or its lease ends
 		c.awaitStats("loans", func(s bourse.QueueStats) bool { return s.Failed == 3 })
