@@ -110,7 +110,7 @@ func TestEveryRowWorksOnItsField(t *testing.T) {
 		among := func(names string) bool { return slices.Contains(strings.Fields(names), s.Name) }
 		require.Equal(t, among("Concurrency GroupRate.Deliveries GroupRate.Per GroupRate.Burst BackoffFreesGroup Dedup.UntilStarted "+
 			"Status.List"), d.NeedsWorkflows(), s.Name)
-		require.Equal(t, among("DeleteOnCancel AllowGet DeadLetter.RoutingKey DeadLetter.DefaultExchange Note"), d.HasAMQP(), s.Name)
+		require.Equal(t, among("DeleteOnCancel AllowGet DeadLetter.EmptyKey DeadLetter.DefaultExchange Note"), d.HasAMQP(), s.Name)
 		require.Equal(t, among("StrictLimits ZeroMessages ZeroBytes DeadLetterRefused QuorumPriorities"), d.HasRabbitMQFlags(), s.Name)
 	}
 	require.ElementsMatch(t, strings.Fields("Transient AutoDelete Exclusive AtomicSet Shards SingleActiveConsumer DeleteOnCancel "+

@@ -100,7 +100,7 @@ func (l *Log) HoldsBodies() bool { return l.InMemory() || l.local != nil && l.lo
 // IsLocal reports whether the log holds the local queues of a node, which may be another one.
 func (l *Log) IsLocal() bool { return l.kind == Local }
 
-// FollowsRules reports whether the rules of the log change by commands. Other logs are too short-lived to see an upgrade.
+// FollowsRules reports whether the rules of the log change by commands. Other logs always have the latest rules.
 func (l *Log) FollowsRules() bool { return l.kind == Stored || l.kind == Local }
 
 // IsOverlay reports whether the log holds the transient messages of a durable queue.

@@ -77,7 +77,7 @@ func TestShardPerQueue(t *testing.T) {
 	require.Equal(t, "a", d.Deaths[0].Queue)
 	require.NoError(t, d.AckSync(ctx))
 	require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "b"}))
-	require.ErrorIs(t, b.DeleteIf(ctx, bourse.DeleteOnly{IfEmpty: true}, bourse.Queue{Name: "a"}), bourse.ErrInvalid)
+	require.ErrorIs(t, b.DeleteIf(ctx, bourse.DeleteOnly{IfEmpty: true}, bourse.Queue{Name: "a"}), bourse.ErrNotEmpty)
 	require.NoError(t, b.Close())
 
 	b = open()

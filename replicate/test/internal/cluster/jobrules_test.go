@@ -12,8 +12,8 @@ import (
 	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
-// Goal: what engine.FeatureJobRules brings works on three nodes. Method: each call goes to the next node. Between the steps of a case all
-// groups get another leader; a node that holds a group dies; a node skips commands by a snapshot.
+// Goal: what machine.RulesJobs brings works on three nodes. Method: each call goes to the next node. Between the steps of a case all groups
+// get another leader; a node that holds a group dies; a node skips commands by a snapshot.
 
 func inGroup(queue string) bourse.Message { return bourse.Message{RoutingKey: queue, GroupID: "g"} }
 
