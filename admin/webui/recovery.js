@@ -59,5 +59,5 @@ export function whyNotRecoverable({ recoverable, on_failure, outcome }) {
   if (recoverable) return null;
   if (outcome === "cancelled") return "A cancelled flow cannot be retried.";
   if (on_failure) return "It cannot be retried, since OnFailure has been released.";
-  return "It cannot be retried: it was given up, has dropped its jobs at the limit, or was started by an earlier release.";
+  return "It cannot be retried: it was given up, has dropped its jobs at the limit, or is stored in a format that keeps no jobs.";
 }
