@@ -12,56 +12,6 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Goal: measure what Work costs beyond Next and Ack. Method: both drain the same backlog alternately, with the same prefetch and empty
-// handlers. Figures are medians of the rounds.
-
-func BenchmarkWork(b *testing.B) {
-	const messages, prefetch = 100_000, 1000
-	ctx := b.Context()
-	broker, err := bourse.NewBroker(ctx, bourse.Options{Dir: b.TempDir()})
-	check(b, err)
-	defer func() { check(b, broker.Close()) }()
-	check(b, broker.Declare(ctx, bourse.Queue{Name: "q"}))
-	backlog := make([]bourse.Message, messages)
-	for i := range backlog {
-		backlog[i] = bourse.Message{RoutingKey: "q", Body: make([]byte, 100)}
-	}
-	rate := func(drain func()) float64 {
-		check(b, broker.PublishBatch(ctx, backlog))
-		begin := time.Now()
-		drain()
-		return messages / time.Since(begin).Seconds()
-	}
-	next := func() {
-		s, err := broker.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: prefetch})
-		check(b, err)
-		for range messages {
-			d, err := s.Next(ctx)
-			check(b, err)
-			check(b, d.Ack())
-		}
-		check(b, s.Close())
-	}
-	work := func() {
-		var done atomic.Int64
-		until, stop := context.WithCancel(ctx)
-		defer stop()
-		check(b, broker.Work(until, "q", func(context.Context, *bourse.Delivery) error {
-			if done.Add(1) == messages {
-				stop()
-			}
-			return nil
-		}, bourse.WorkOptions{Prefetch: prefetch}))
-	}
-	var pairs [][2]float64
-	for b.Loop() {
-		pairs = append(pairs, [2]float64{rate(next), rate(work)})
-	}
-	b.ReportMetric(median(pairs, func(p [2]float64) float64 { return p[0] }), "Next/s")
-	b.ReportMetric(median(pairs, func(p [2]float64) float64 { return p[1] }), "Work/s")
-	b.ReportMetric(median(pairs, func(p [2]float64) float64 { return p[1] / p[0] }), "Work/Next")
-}
-
 var workQueuesLeast = flag.Float64("workqueues.least", 0, "fail if WorkQueues has less than this share of the throughput of Work; 0: never")
 
 // BenchmarkWorkQueues compares WorkQueues on three queues with Work on one, with handlers that do nothing.
