@@ -33,7 +33,7 @@ import (
 // write to w blocks for 5 minutes, the replicas that have moved are freed, and the backup fails.
 //
 // Backup verifies all data, and fails with a *storage.CorruptError at a corrupt message. Find that message with Browse and Cancel it to
-// back up the rest. Other errors: an *InvalidError for a custom Engine, ErrClosed, ErrStorage, ctx.Err() or the error of w. Restore
+// back up the rest. Other errors: ErrClosed, ErrStorage, ctx.Err() or the error of w. Restore
 // refuses the output of a failed backup.
 func (b *Broker) Backup(ctx context.Context, w io.Writer) error {
 	out := &backupWriter{ctx: b.guard.Shield(ctx), b: b, w: w} // a panic in ctx would leave the files of the log pinned
@@ -204,7 +204,7 @@ func (o *Offsite) plain() offsite.Options {
 // After EraseJob, Compact first removes the erased bytes, which waits for running backups and for a bucket that is behind.
 //
 // Compact blocks until it is done, and needs free space for a few segments. The broker keeps running, more slowly. An error leaves the
-// directory intact, and keeps the progress so far. Errors: an *InvalidError for a custom Engine, ErrDiskFull, ErrClosed, ErrStorage,
+// directory intact, and keeps the progress so far. Errors: ErrDiskFull, ErrClosed, ErrStorage,
 // a *storage.CorruptError for data that cannot be copied, or ctx.Err().
 func (b *Broker) Compact(ctx context.Context) error {
 	if err := b.backend.Compact(ctx); err != nil {

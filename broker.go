@@ -95,9 +95,7 @@ func openBroker(ctx context.Context, opts Options) (*Broker, error) {
 	defer logging.Flush(opts.Logger)
 	newDir := opts.Dir != "" && !localengine.HasLog(opts.Dir)
 	e := opts.Engine
-	if own, ok := e.(statsEngine); ok {
-		e = own.Engine
-	} else if e == nil {
+	if e == nil {
 		e, err = localengine.Open(ctx, opts.Dir, localengine.Options{
 			DirWait: opts.DirWait, Clock: opts.Clock, Offsite: opts.Offsite.plain(),
 			Logger: opts.Logger, Preallocate: opts.Preallocate, MinFreeDisk: opts.MinFreeDisk, CacheBytes: admit.CacheOf(opts.MemoryLimit),
@@ -105,6 +103,10 @@ func openBroker(ctx context.Context, opts Options) (*Broker, error) {
 		if err != nil {
 			return nil, err
 		}
+	}
+	local, isLocal := e.Base().(*localengine.Engine)
+	if !isLocal && direct.NodeOf(e) == nil {
+		return nil, engine.Invalid("Options.Engine", "is a %T; use NewLocalEngine or package replicate", e)
 	}
 	keeper := clock.New(sourceOf(opts.Clock), opts.Logger)
 	n, err := embedded.Open(ctx, e, embedded.Options{
@@ -120,7 +122,7 @@ func openBroker(ctx context.Context, opts Options) (*Broker, error) {
 	}
 	b := brokerOn(n, keeper, opts.Logger)
 	b.given = opts.Engine
-	if local, ok := e.(*localengine.Engine); ok && newDir {
+	if isLocal && newDir {
 		_, b.parts.NewDir = local.StartedEmpty() // It is not if it was restored from a bucket.
 	}
 	b.noBackoff = n.NoBackoffWarnings()
@@ -370,8 +372,8 @@ func (b *Broker) ownHealth() backend.Health {
 	return h
 }
 
-// Engine provides ordered, durable logs for Options.Engine. Use NewLocalEngine for one process, or package replicate for a cluster. Package
-// engine describes how to write one.
+// Engine provides ordered, durable logs for Options.Engine. Use NewLocalEngine for one process, or package replicate for a cluster. A type
+// that embeds either works as well.
 type Engine = logapi.Engine
 
 // LocalOptions configure NewLocalEngine.

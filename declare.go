@@ -324,8 +324,8 @@ func (b *Broker) Delete(ctx context.Context, ds ...Declaration) error {
 	return b.DeleteIf(ctx, DeleteOnly{}, ds...)
 }
 
-// DeleteIf is Delete with conditions, which are checked atomically with the deletion. Errors: ErrInUse; ErrNotEmpty; an *InvalidError if a
-// custom Engine has a separate log per queue; ErrTooMany above MaxDeclarations.
+// DeleteIf is Delete with conditions, which are checked atomically with the deletion. Errors: ErrInUse; ErrNotEmpty; ErrTooMany
+// above MaxDeclarations.
 //
 // In a cluster and at a Transient queue, publishes (IfEmpty) and new consumers (IfUnused) wait while the conditions are checked, for a few
 // seconds if this node dies meanwhile.

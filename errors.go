@@ -77,8 +77,7 @@ var (
 	// ErrNotAtomic means that the queues of a PublishAtomic or AckAndPublish do not share a log, and so cannot commit together. Either some
 	// are transient, or they are in a cluster and not in the same Queue.AtomicSet.
 	ErrNotAtomic = backend.ErrNotAtomic
-	// ErrNotLeader means that another node leads the queue; make the call there. It occurs only with an Engine whose nodes do not all
-	// accept calls, such as a cluster during an upgrade.
+	// ErrNotLeader means that a queue of a cluster has changed its leader, and that the call had no effect. Repeat the call.
 	ErrNotLeader = engine.ErrNotLeader
 	// ErrOldMember means that the cluster has not enabled a feature that the call needs, because a member runs an earlier release or was
 	// down during the upgrade, or has replicate.Config.HoldFeatures. Retry when all members are upgraded, and none holds features.

@@ -38,7 +38,7 @@ type Message struct {
 	ID       string
 	Priority uint8 // see Queue.Priorities
 	// Transient keeps the message in memory only, even in a durable queue, so it is confirmed without an fsync. It is lost when the broker
-	// closes or crashes, or with a custom Engine when its queue gets a new leader. If it is dead-lettered, it is stored durably.
+	// closes or crashes. If it is dead-lettered, it is stored durably.
 	//
 	// A cluster of package replicate stores the message like any other. With its Config.FastTransient, a node that has its lease confirms
 	// the message first and replicates it afterwards, so the message is lost if that node crashes in between. Later reads, purges and

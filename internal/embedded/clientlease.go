@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -45,16 +46,12 @@ func notFoundIfGone(err error) error {
 
 func (b *Broker) NewGetter(lease model.ClientLease) backend.Getter { return newGetter(b, lease) }
 
-// Identity is unknown with an engine that has neither of these methods.
 func (b *Broker) Identity() backend.Identity {
-	switch e := b.engine.(type) {
-	case interface{ Identity() backend.Identity }:
-		return e.Identity()
-	case interface{ ClusterID() uint64 }:
-		if b.clusterID.Load() == 0 { // it does not change, and the engine takes a lock for it
-			b.clusterID.Store(e.ClusterID())
-		}
-		return backend.Identity{ID: b.clusterID.Load()}
+	if local, ok := b.engine.Base().(*localengine.Engine); ok {
+		return local.Identity()
 	}
-	return backend.Identity{}
+	if b.clusterID.Load() == 0 { // it does not change, and the node takes a lock for it
+		b.clusterID.Store(b.Replicas.Node.ClusterID())
+	}
+	return backend.Identity{ID: b.clusterID.Load()}
 }

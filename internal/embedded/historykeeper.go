@@ -3,7 +3,6 @@ package embedded
 import (
 	"cmp"
 	"context"
-	"math"
 	"slices"
 	"time"
 
@@ -21,9 +20,6 @@ const (
 	// trimTimeout limits the wait for the commands of one check, since a Raft group may have no majority, and that for disk space.
 	trimTimeout = 2 * time.Second
 )
-
-// diskRoom is implemented by the engines that can tell how many bytes they take before they refuse publishes.
-type diskRoom interface{ Headroom() int64 }
 
 // historyKeeper trims the histories of a node before disk or memory run short. A machine cannot see either, so the keeper
 // proposes trims, which apply on all replicas.
@@ -75,10 +71,7 @@ type queueHistory struct {
 func (k *historyKeeper) check(refused bool) {
 	b := k.broker
 	memory, bytes := b.History.Memory.Load(), b.History.Bytes.Load()
-	maxMemory, room := b.Gate.HistoryRoom(), int64(math.MaxInt64)
-	if disk, ok := b.engine.(diskRoom); ok {
-		room = disk.Headroom()
-	}
+	maxMemory, room := b.Gate.HistoryRoom(), b.Replicas.Directory.Headroom()
 	if local := b.Replicas.First.Log.Local(); local != nil && local.InMemory() {
 		memory += bytes
 	}

@@ -101,9 +101,6 @@ func (b *Broker) EraseHistory(ctx context.Context, e backend.Erasure) error {
 
 // noteErasure makes the scrubber of every node run.
 func (b *Broker) noteErasure(ctx context.Context) error {
-	if _, scrubs := b.engine.(scrubbingEngine); !scrubs {
-		return nil
-	}
 	_, err := b.Replicas.First.Log.Call(ctx, commandlog.LazilyEvenIfFull, machine.AppendErasureNote)
 	return err
 }

@@ -18,11 +18,6 @@ const (
 	maxScrubPause    = time.Hour
 )
 
-// scrubbingEngine is implemented by the engines that can remove freed commands from their files; see localengine.Engine.Scrub.
-type scrubbingEngine interface {
-	Scrub(ctx context.Context, erasure uint64, prepare func() error) error
-}
-
 // scrubber removes the bytes of erased jobs from the files of this node.
 //
 // A job leaves commands that nothing refers to any more, such as its earlier progress, or its publish in the Raft group in which it died.
@@ -30,7 +25,6 @@ type scrubbingEngine interface {
 // which erasure it has last scrubbed. A node therefore catches up on a scrub after a restart or a snapshot too.
 type scrubber struct {
 	broker  *Broker
-	engine  scrubbingEngine // nil if the broker's engine is none
 	ctx     context.Context
 	cancel  context.CancelFunc
 	stopped chan struct{}
@@ -39,7 +33,6 @@ type scrubber struct {
 
 func startScrubber(b *Broker) *scrubber {
 	s := &scrubber{broker: b, stopped: make(chan struct{}), turn: make(chan struct{}, 1)}
-	s.engine, _ = b.engine.(scrubbingEngine)
 	s.ctx, s.cancel = context.WithCancel(b.Running)
 	go s.run() // stop ends it and waits
 	return s
@@ -85,7 +78,7 @@ func (s *scrubber) run() {
 // scrub returns when the files have nothing that was erased before the call.
 func (s *scrubber) scrub(ctx context.Context) error {
 	erasure := s.broker.Erasures.Last()
-	if erasure == 0 || s.engine == nil {
+	if erasure == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -97,7 +90,7 @@ func (s *scrubber) scrub(ctx context.Context) error {
 		return ctx.Err()
 	}
 	defer func() { <-s.turn }()
-	return s.engine.Scrub(ctx, uint64(s.broker.Erasures.Last()), func() error { return s.awaitFrees(ctx) })
+	return s.broker.Replicas.Directory.Scrub(ctx, uint64(s.broker.Erasures.Last()), func() error { return s.awaitFrees(ctx) })
 }
 
 // awaitFrees returns when the replicas of this node have applied the erasures, and have freed their commands.

@@ -7,5 +7,5 @@
 //
 // A log together with its state machine is a replica. In a cluster, the replicas of one log on all nodes form a Raft group. The
 // single-process engine has one replica, in one directory; package replicate runs several Raft groups. In this package's names (OneShard,
-// ShardPerQueue, Catalogue.Shards, the parameter shard), "shard" means such a replica or Raft group. It is unrelated to Queue.Shards.
+// ShardPerQueue, the parameter shard), "shard" means such a replica or Raft group. It is unrelated to Queue.Shards.
 package logapi

@@ -11,8 +11,8 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Mode is what differs for a replica between a single process, a cluster, and an engine that takes calls only at the leader. Package
-// replicaset has the three implementations. Methods that get a machine are called under the replica lock.
+// Mode is what differs for a replica between a single process and a cluster. Package replicaset has the two implementations. Methods
+// that get a machine are called under the replica lock.
 type Mode interface {
 	commandlog.Cluster
 	consumer.Cluster

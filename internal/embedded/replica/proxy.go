@@ -6,11 +6,14 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/codec"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/embedded/replicastate"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 )
+
+var _ direct.Replica = (*Replica)(nil)
 
 // Visit implements logapi.Sharer: the replica becomes a proxy.
 func (r *Replica) Visit() {

@@ -17,14 +17,6 @@ import (
 	"github.com/boursemq/bourse/internal/offline/export"
 )
 
-func (*leaderOnly) Backup(context.Context, io.Writer) error { return unsupported("back up") }
-
-func (*leaderOnly) Compact(context.Context) error { return unsupported("compact") }
-
-func unsupported(verb string) error {
-	return engine.Invalid("Options.Engine", "cannot %s its data: use the local engine, or a current release of package replicate", verb)
-}
-
 func (m *clusterNode) Compact(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err

@@ -23,7 +23,7 @@ import (
 // clusterNode is the mode of a node in a cluster.
 // session.go describes the node's session, clustertime.go the cluster time, and timeofday.go the wall clocks.
 type clusterNode struct {
-	leaderOnly
+	modeBase
 	node    direct.ClusterNode // fixed, as are all fields above listening
 	clocks  *clock.Majority
 	startID uint64        // random; with it, the node gets its session back after its lease has lapsed
@@ -68,9 +68,9 @@ const (
 	renewAfter   = 5           // a lease is renewed when a fifth of it has passed
 )
 
-func newClusterNode(base leaderOnly, node direct.ClusterNode) *clusterNode {
+func newClusterNode(base modeBase, node direct.ClusterNode) *clusterNode {
 	m := &clusterNode{
-		leaderOnly: base, node: node, startID: brokerenv.RandomID(), started: base.env.Clock.Own(),
+		modeBase: base, node: node, startID: brokerenv.RandomID(), started: base.env.Clock.Own(),
 		receiptCursor: map[uint64]model.Receipt{},
 		wakeup:        make(chan struct{}, 1), changed: make(chan struct{}), live: make(chan struct{}),
 		clocksChanged: make(chan struct{}, 1),
@@ -85,8 +85,10 @@ func newClusterNode(base leaderOnly, node direct.ClusterNode) *clusterNode {
 	return m
 }
 
-func (m *clusterNode) AnyNode() bool  { return m.anyNode.Load() }
-func (*clusterNode) SyncsFirst() bool { return true }
+func (*clusterNode) Alone() bool                  { return false }
+func (*clusterNode) ExpectCheckpointGrowth(int64) {}
+func (m *clusterNode) AnyNode() bool              { return m.anyNode.Load() }
+func (*clusterNode) SyncsFirst() bool             { return true }
 
 func (m *clusterNode) Traits() backend.Traits {
 	return backend.Traits{Waits: true, Resumes: m.anyNode.Load(), Lapses: m.lapses.Load()}

@@ -275,7 +275,7 @@ func (c *cutOffs) dropOwnWithoutLease(others direct.GroupLog) {
 
 // Stalled also holds for a group that works without this node. What serves other queues too must not wait for such a group either.
 func (m *clusterNode) Stalled(group uint64) (is, can bool) {
-	is, _ = m.leaderOnly.Stalled(group)
+	_, is = m.set.hosts(group)
 	_, unreached := m.cutOffs.unreached.Load(group)
 	return is || unreached, group != replica.MetadataNumber
 }

@@ -18,7 +18,7 @@
 //   - replicamap.go: finding the replica of a queue without a lock
 //   - overlay.go, transientqueues.go: replicas in memory, for transient messages and for transient queues
 //   - localqueues.go: the exclusive queues of a cluster that live in the memory of their node
-//   - ownlogs.go: queues with a log of their own, in old clusters and with third-party engines
+//   - ownlogs.go: queues with a log of their own, in old clusters
 //
 // Work that spans replicas:
 //
@@ -32,8 +32,8 @@
 //
 // The modes:
 //
-//   - mode.go: the Mode interface
-//   - singleprocess.go, clusternode.go, leaderonly.go: its implementations; the last serves old clusters and third-party engines
+//   - mode.go: the Mode interface, and what its implementations share
+//   - singleprocess.go, leaderonly.go, clusternode.go: those implementations
 //   - restored.go: the first start of a single process on a restored or an empty directory
 //   - session.go: a node's session, its lease and its consumers
 //   - endedsessions.go: removing the consumers of sessions that have ended

@@ -1,22 +1,23 @@
 package replicaset
 
 import (
+	"cmp"
 	"context"
 	"io"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/direct"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/embedded/brokerenv"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// Mode is what differs between a single process, a cluster, and an engine that takes calls only at a queue's leader. modeOf chooses it
-// once. What an engine can do beyond its mode is not in here: the code that needs an optional interface of package engine, such as Placer,
-// asks the engine for it, and Set.SeparateLogs says whether queues have logs of their own.
+// Mode is what differs between a single process and a cluster. setMode chooses it once.
 type Mode interface {
 	replica.Mode
 
@@ -69,33 +70,52 @@ type Mode interface {
 
 	Health() backend.Health
 	Traits() backend.Traits
-
-	// Backup and Compact implement those of the broker, or return an *InvalidError if the engine cannot.
 	Backup(ctx context.Context, w io.Writer) error
 	Compact(ctx context.Context) error
 }
 
-// modeOf returns the mode for the engine of rs, and fills in the fields of the Env that depend on it.
-func modeOf(rs *Set) Mode {
-	base := leaderOnly{env: rs.env, set: rs, id: model.SessionID(brokerenv.RandomID() | 1)}
-	rs.env.LostLog = engine.ErrNotLeader
-	rs.env.On.SessionsChanged = func() {}
-	if e, ok := rs.engine.(*localengine.Engine); ok {
-		rs.env.LostLog = engine.ErrStorage
-		rs.env.Disk = e.Disk()
-		rs.env.Ownership = e.Offsite().Ownership()
-		rs.env.TracesStarts = e.TracesStarts()
-		return &singleProcess{leaderOnly: base, engine: e}
-	}
-	if rs.Node != nil {
-		parts := direct.PartsOf(rs.Node)
+// modeBase is the part that both modes share. It has no defaults for the methods of Mode, so that neither can forget one.
+type modeBase struct {
+	env *replica.Env
+	set *Set
+	id  model.SessionID // the session of a single process, and of a node until its cluster takes calls
+}
+
+// setMode sets Mode, and the other fields of rs and its Env that depend on the engine.
+func (rs *Set) setMode() {
+	base := modeBase{env: rs.env, set: rs, id: model.SessionID(brokerenv.RandomID() | 1)}
+	if node := direct.NodeOf(rs.engine); node != nil {
+		m, parts := newClusterNode(base, node), direct.PartsOf(node)
+		rs.Mode = m
+		rs.Node = node
+		rs.Directory = node
+		rs.locals.self = m
+		rs.locals.link = parts.Link
+		rs.env.LostLog = engine.ErrNotLeader
 		rs.env.Disk = parts.Disk
 		rs.env.FastTransient = parts.FastTransient
-		rs.locals.link = parts.Link
-		m := newClusterNode(base, rs.Node)
-		rs.locals.self = m
 		rs.env.On.SessionsChanged = m.wake
-		return m
+		return
 	}
-	return &base
+	e, _ := rs.engine.Base().(*localengine.Engine) // NewBroker refuses any other
+	rs.Mode = &singleProcess{leaderOnly: leaderOnly{base}, engine: e}
+	rs.Directory = e
+	rs.env.LostLog = engine.ErrStorage
+	rs.env.Disk = e.Disk()
+	rs.env.Ownership = e.Offsite().Ownership()
+	rs.env.TracesStarts = e.TracesStarts()
+	rs.env.On.SessionsChanged = func() {}
+}
+
+// health combines the state of the disk with the report of a node, which is zero in a single process. If neither objects, whyNotReady
+// decides.
+func (m *modeBase) health(r logapi.Report, whyNotReady string) backend.Health {
+	disk := m.env.Disk.Status().State
+	if disk.Unusable() && r.Members == nil { // the report of a node names the node
+		r.NotReady = "the disk " + disk.Summary()
+	}
+	why := cmp.Or(r.NotReady, whyNotReady)
+	return backend.Health{
+		Live: disk != diskhealth.Hung, Ready: why == "", SafeToStop: r.NotSafeToStop == "", WhyNotReady: why, WhyNotSafe: r.NotSafeToStop,
+	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // followOwnLogs opens and closes the replicas of queues that are in no Raft group and so have a replica of their own. It serves only
-// clusters that declared queues before they shared Raft groups, and third-party engines.
+// clusters that declared queues before they shared Raft groups.
 func (rs *Set) followOwnLogs(ctx context.Context, t *topology.Topology) (failed error) {
 	rs.mu.Lock()
 	var gone []*replica.Replica

@@ -32,18 +32,13 @@ func (rs *Set) hosts(group uint64) (nodes []uint64, stalled bool) {
 	return rs.Node.Hosts(group)
 }
 
-func (m *leaderOnly) Stalled(group uint64) (is, can bool) {
-	nodes, stalled := m.set.hosts(group)
-	return stalled, nodes != nil
-}
-
 // CheckReplicas returns nil if the cluster can give a queue as many replicas as it asks for.
 func (rs *Set) CheckReplicas(ctx context.Context, q *model.Settings) error {
 	if q.Replicas == 0 {
 		return nil
 	}
 	if rs.Node == nil {
-		return engine.Invalid("Queue.Replicas", "is set, but this Engine does not say how many replicas it has")
+		return engine.Invalid("Queue.Replicas", "is set, but this broker is a single process")
 	}
 	have, _ := rs.env.Routes.Load().Named(q.Name)
 	switch usual, limit := rs.replicas(); {

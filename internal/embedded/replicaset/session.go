@@ -61,7 +61,7 @@ func (m *clusterNode) run() {
 // awaitBaseline returns true when the metadata group is open for all nodes and follows machine.RulesBaseline, and false if the broker
 // closes.
 func (m *clusterNode) awaitBaseline() bool {
-	if f := m.set.follower; f != nil && f.CatchUp(m.env.Running) != nil {
+	if m.set.follower.CatchUp(m.env.Running) != nil {
 		return false
 	}
 	m.listening.Store(true)
@@ -112,13 +112,12 @@ func (m *clusterNode) join() (session uint32, asked model.Instant, ok bool) {
 			m.enter(session)
 			return session, asked, true
 		}
-		switch follower := m.set.follower; {
-		case !late:
+		if !late {
 			m.sleep(tickInterval)
-		case follower != nil:
-			// A node that can propose but applies nothing would renew its lease with each attempt, and hold up the others for ever.
-			_ = follower.CatchUp(m.env.Running) // after an error, the next attempt waits instead
+			continue
 		}
+		// A node that can propose but applies nothing would renew its lease with each attempt, and hold up the others for ever.
+		_ = m.set.follower.CatchUp(m.env.Running) // after an error, the next attempt waits instead
 	}
 	return 0, 0, false
 }
@@ -290,7 +289,7 @@ func (m *clusterNode) OwnsDelivery(_ model.ConsumerID, deadline model.Instant) b
 
 func (m *clusterNode) Session() model.SessionID {
 	if !m.anyNode.Load() {
-		return m.leaderOnly.Session()
+		return m.id
 	}
 	return model.SessionID(m.NodeSession())
 }
@@ -303,7 +302,7 @@ func (m *clusterNode) NodeSession() uint32 {
 
 func (m *clusterNode) NewConsumer(r *replica.Replica) model.ConsumerID {
 	if !m.anyNode.Load() {
-		return m.leaderOnly.NewConsumer(r)
+		return r.Leader.NextConsumerID()
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -333,7 +332,7 @@ func (m *clusterNode) Leave(r *replica.Replica) {
 	m.mu.Unlock()
 	switch {
 	case !m.anyNode.Load():
-		m.leaderOnly.Leave(r)
+		r.Leader.EndSession()
 	case session != 0:
 		r.Consumers.DetachSession(session)
 		if r == m.set.First {

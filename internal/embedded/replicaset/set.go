@@ -27,6 +27,7 @@ type Set struct {
 	env          *replica.Env // fixed, as are all above follower
 	engine       logapi.Engine
 	Node         direct.ClusterNode // nil in a single process
+	Directory    direct.Directory
 	Mode         Mode
 	SeparateLogs bool   // the engine is ShardPerQueue, so no queue is in the first replica
 	rerouted     func() // called when the broker routes by another topology
@@ -65,11 +66,10 @@ func New(env *replica.Env, e logapi.Engine, rerouted func()) *Set {
 		numbers: make(map[uint64]*replica.Replica), done: make(chan struct{}),
 		moved: make(chan struct{}), signal: make(chan struct{}, 1),
 	}
-	rs.Node = direct.NodeOf(e)
 	rs.locals.set = rs
 	rs.LateMessages.set = rs
 	rs.LateMessages.opened = env.Clock.Own()
-	rs.Mode = modeOf(rs)
+	rs.setMode()
 	rs.Expirer = newExpirer(rs)
 	env.Mode = rs.Mode
 	env.On.TopologyChanged = rs.changed

@@ -106,10 +106,7 @@ func (m *clusterNode) Health() backend.Health {
 	if m.env.Disk.Failure() != nil { // the probe is public, so only the log and the errors of calls have the cause
 		return backend.Health{SafeToStop: true, WhyNotReady: "the node has failed: check its disk, then restart the process"}
 	}
-	h := m.leaderOnly.Health()
-	h.WhyNotReady = cmp.Or(h.WhyNotReady, m.whyNotReady())
-	h.Ready = h.WhyNotReady == ""
-	return h
+	return m.health(m.node.Report(), m.whyNotReady())
 }
 
 // whyNotReady says what calls at this node would wait for, apart from the engine.

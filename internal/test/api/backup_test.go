@@ -19,7 +19,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
@@ -392,14 +391,6 @@ func TestBackupRefused(t *testing.T) {
 	require.NoError(t, b.Backup(ctx, io.Discard), "of a broker in memory")
 	require.NoError(t, b.Close())
 	require.ErrorIs(t, b.Backup(ctx, io.Discard), bourse.ErrClosed)
-	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: new(storage.MemFS), SegmentBytes: 1 << 20})
-	require.NoError(t, err)
-	b, err = bourse.NewBroker(ctx, bourse.Options{Engine: brokertest.PerQueue(e)})
-	require.NoError(t, err)
-	var invalid *bourse.InvalidError
-	require.ErrorAs(t, b.Backup(ctx, io.Discard), &invalid)
-	require.Equal(t, "Options.Engine", invalid.Field)
-	require.NoError(t, b.Close())
 }
 
 type failingWriter struct{ err error }

@@ -419,16 +419,16 @@ func TestGetForgets(t *testing.T) {
 	e.machine.Lead(false)
 	require.Zero(t, getConsumers(b))
 	_, err = b.Get(ctx, "q")
-	require.ErrorIs(t, err, bourse.ErrNotLeader)
+	require.ErrorIs(t, err, bourse.ErrStorage)
 	e.machine.Lead(true)
 	again, err := b.Get(ctx, "q")
 	require.NoError(t, err)
 	require.Equal(t, d.ID, again.ID)
-	require.ErrorIs(t, d.Ack(), bourse.ErrNotLeader)
+	require.ErrorIs(t, d.Ack(), bourse.ErrStorage)
 	require.NoError(t, again.AckSync(ctx))
 }
 
-// leadEngine lets a test tell the state machine of the only replica whether it leads.
+// leadEngine lets a test tell the state machine of the only replica whether it leads. The local engine stops leading when its log fails.
 type leadEngine struct {
 	bourse.Engine
 	machine logapi.Machine

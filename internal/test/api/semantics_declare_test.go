@@ -90,7 +90,7 @@ func TestSemanticsDeclareCountsWhereItLeads(t *testing.T) {
 	b := open(t, bourse.Options{Engine: e, MaxQueues: 1}, bourse.Queue{Name: "q"})
 	require.ErrorIs(t, b.Declare(ctx, bourse.Queue{Name: "more"}), bourse.ErrTooMany)
 	e.machine.Lead(false)
-	require.ErrorIs(t, b.Declare(ctx, bourse.Queue{Name: "more"}), bourse.ErrNotLeader)
+	require.ErrorIs(t, b.Declare(ctx, bourse.Queue{Name: "more"}), bourse.ErrStorage)
 	e.machine.Lead(true)
 	require.ErrorIs(t, b.Declare(ctx, bourse.Queue{Name: "more"}), bourse.ErrTooMany)
 }

@@ -48,10 +48,10 @@ func TestDoneTellsTheEnd(t *testing.T) {
 			return b.Delete(ctx, bourse.Queue{Name: "q"})
 		}, bourse.ErrQueueGone},
 		"broker closed": {func(b *bourse.Broker, _ *bourse.Subscription, _ *leadEngine) error { return b.Close() }, bourse.ErrClosed},
-		"led elsewhere": {func(_ *bourse.Broker, _ *bourse.Subscription, e *leadEngine) error {
+		"log failed": {func(_ *bourse.Broker, _ *bourse.Subscription, e *leadEngine) error {
 			e.machine.Lead(false)
 			return nil
-		}, bourse.ErrNotLeader},
+		}, bourse.ErrStorage},
 	} {
 		t.Run(name, func(t *testing.T) {
 			e := &leadEngine{Engine: onFS(t, new(storage.MemFS))}

@@ -796,7 +796,7 @@ func TestOptionsRefused(t *testing.T) {
 	require.ErrorContains(t, err, "Options.MaxQueues")
 	require.ErrorContains(t, err, "Options.MaxBindings")
 
-	_, err = bourse.NewBroker(ctx, bourse.Options{Engine: placed{e}})
+	_, err = bourse.NewBroker(ctx, bourse.Options{Engine: foreignEngine{e}})
 	require.ErrorIs(t, err, bourse.ErrInvalid)
 	require.ErrorContains(t, err, "Options.Engine")
 
@@ -813,7 +813,8 @@ func TestOptionsRefused(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// placed is an engine with a placement that does not exist.
-type placed struct{ bourse.Engine }
+// foreignEngine is neither the local engine nor a node, though it has one method of a node.
+type foreignEngine struct{ bourse.Engine }
 
-func (placed) Placement() logapi.Placement { return 7 }
+func (e foreignEngine) Base() logapi.Engine { return e }
+func (foreignEngine) Node() uint64          { return 1 }

@@ -384,10 +384,10 @@ func TestHandlersEndWithTheSubscription(t *testing.T) {
 		"deleted": {func(b *bourse.Broker, _ *leadEngine) error {
 			return b.Delete(ctx, bourse.Queue{Name: "q"})
 		}, bourse.ErrQueueGone},
-		"led elsewhere": {func(_ *bourse.Broker, e *leadEngine) error {
+		"log failed": {func(_ *bourse.Broker, e *leadEngine) error {
 			e.machine.Lead(false)
 			return nil
-		}, bourse.ErrNotLeader},
+		}, bourse.ErrStorage},
 	} {
 		for _, concurrency := range []int{1, 3} {
 			for _, deaf := range []bool{false, true} {

@@ -180,6 +180,7 @@ var rules = []rule{
 	{"randomness", goOnly(checkRandomness)},
 	{"node names", goOnly(checkNodeNames)},
 	{"hooks", goOnly(checkHooks)},
+	{"contract", goOnly(checkContract)},
 	{"steps", goOnly(checkSteps)},
 }
 

@@ -127,6 +127,14 @@ var planted = []struct{ rule, path, text, want string }{
 	{"clock", "internal/test/enginetest/call.go", `import "time"; var t = time.NewTimer`, clean},
 	{"clock", "bench/run.go", `import "time"; var t = time.Now()`, clean},
 
+	{"contract", "admin/overview.go", `var _ = x.(direct.ClusterNode)`, "asserts direct.ClusterNode"},
+	{"contract", "internal/embedded/revival.go", `var _, _ = r.Log.Engine().(keepingLog)`, "asserts keepingLog"},
+	{"contract", "replicate/engine.go", `var _, _ = first.Machine().(interface{ Joining() bool })`, "asserts interface{Joining() bool}"},
+	{"contract", "broker.go", `func f() { switch e := b.engine.(type) { case *localengine.Engine, scrubber: } }`, "asserts scrubber"},
+	{"contract", "replicate/engine.go", `func f() { switch x.(type) { case nil, logapi.Asker: } }`, "asserts logapi.Asker"},
+	{"contract", "internal/direct/convert.go", `var _, _ = e.(ClusterNode); var _, _ = bodies.(logapi.Weighed)`, clean},
+	{"contract", "replicate/engine.go", `var _, _ = p.(interface{ CanWait() bool }); var _, _ = c.Owner.(logapi.Proposal)`, clean},
+
 	{"hooks", "internal/jobs/pool/suspend.go", `var UnackedOf func(delivery any) int`, "pool.UnackedOf is a hook"},
 	{"hooks", "internal/clock/majority.go", `var Other = func() (broker interface{}) { return nil }`, "clock.Other is a hook"},
 	{"hooks", "internal/backend/hooks.go", `var MessageOf func(message any) int`, clean},
