@@ -49,6 +49,7 @@ func BenchmarkW4Leader(b *testing.B) { benchmark(b, results.W4Leader, latencies.
 func BenchmarkW4Paced(b *testing.B)  { benchmark(b, results.W4Paced, latencies...) }
 func BenchmarkW5(b *testing.B)       { benchmark(b, results.W5, latencies...) }
 
+func BenchmarkDead(b *testing.B)     { benchmark(b, results.Dead, throughputs...) }
 func BenchmarkQueues1(b *testing.B)  { benchmark(b, results.Queues1, throughputs...) }
 func BenchmarkQueues30(b *testing.B) { benchmark(b, results.Queues30, throughputs...) }
 

@@ -101,7 +101,7 @@ func checkSample(t *testing.T, row system.Row, name string, s results.Sample) {
 		require.Positive(t, s.Messages, what)
 		require.Positive(t, s.ClientCPU, what)
 		require.Equal(t, row.Embedded, s.ServerCPU == 0, what)
-		onlyThroughput := []string{results.W1, results.W2, results.W3, results.Queues1, results.Queues30, results.Queues300}
+		onlyThroughput := []string{results.W1, results.W2, results.W3, results.Dead, results.Queues1, results.Queues30, results.Queues300}
 		require.Equal(t, slices.Contains(onlyThroughput, name), s.Latency == nil, what)
 	}
 }

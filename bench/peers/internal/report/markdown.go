@@ -23,7 +23,9 @@ func Markdown(runs results.Runs) string {
 		w.run = r
 		w.heading("The run")
 		w.method(forContributors)
-		for _, section := range []func(){w.throughput, w.latency, w.jobs, w.queues, w.backlog, w.failover, w.idle, w.ratios, w.wins} {
+		for _, section := range []func(){
+			w.throughput, w.latency, w.jobs, w.queues, w.backlog, w.deadLetters, w.failover, w.idle, w.ratios, w.wins,
+		} {
 			section()
 		}
 		w.settings(described)
@@ -187,6 +189,17 @@ func (w *writer) backlog() {
 		"It also includes garbage, so it is higher than the live memory of the messages.",
 		exact(w.run.Limit), count(w.run.Backlog), exact(w.run.Limit/2))
 	w.table(rows, "System", "Filled", "Fill, messages/s", "Drained", "Drain, messages/s", "Peak memory, MiB", "Growth, bytes per message")
+}
+
+func (w *writer) deadLetters() {
+	rows := w.rows(func(s *results.System) []string {
+		return []string{number(s.Median(results.Dead, results.Rate)), number(s.Median(results.Dead, results.CPU) * micro)}
+	}, results.Dead)
+	if w.section(rows, "Rejected messages") {
+		w.paragraph("A consumer rejects a backlog, and the time runs until all of it is in a dead-letter queue of another Raft group. " +
+			"RabbitMQ has two quorum queues, and the strategy `at-least-once`.")
+		w.table(rows, "System", "Dead letters/s", "CPU per message, µs")
+	}
 }
 
 const failoverMethod = "The time runs from SIGKILL of the leader's process to the first confirm of a later publish. The client is " +

@@ -231,6 +231,15 @@ func TestARunOnManyQueuesOutdatesTheirEarlierFigures(t *testing.T) {
 	require.Equal(t, before, headline(runs))
 }
 
+func TestARunOfDeadLettersAddsItsTable(t *testing.T) {
+	later := madeUpRun()
+	later.Systems = later.Systems[:1]
+	later.Systems[0].Samples = map[string][]results.Sample{results.Dead: {{Messages: 222, Seconds: 1}}}
+	runs, err := results.Runs{madeUpRun()}.Merge(later)
+	require.NoError(t, err)
+	require.Regexp(t, `(?s)### Rejected messages.*\| 222 \|`, summary(runs))
+}
+
 func TestARunOfTheClustersLatenciesOutdatesOnlyThese(t *testing.T) {
 	withCluster := func(r *results.Run, p50 float64) *results.Run {
 		cluster := madeUp("nats3", results.Peer, p50, 777)

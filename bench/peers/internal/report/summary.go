@@ -23,6 +23,7 @@ func summary(runs results.Runs) string {
 			w.summaryOfFailover()
 			w.summaryOfQueues()
 		}
+		w.deadLetters()
 	}
 	w.paragraph("### Where a peer wins")
 	w.ruleOfWins()

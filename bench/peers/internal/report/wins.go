@@ -44,6 +44,7 @@ var contests = []contest{
 	{"draining the backlog", results.Backlog, results.DrainRate, 1, "messages/s", true},
 	{"memory per message of the backlog", results.Backlog, results.BytesEach, 1, "bytes", false},
 	{"memory without a backlog", results.Backlog, results.BaseMemory, mib, "MiB", false},
+	{"dead letters", results.Dead, results.Rate, 1, "messages/s", true},
 	{"30 declarations", results.Declare, results.Seconds, 1, "s", false},
 	{"failover", results.Failover, results.Seconds, milli, "ms", false},
 	{"memory per idle connection", results.Idle, results.BytesEach, 1e-3, "KB", false},

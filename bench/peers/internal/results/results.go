@@ -25,6 +25,7 @@ const (
 	Queues300  = "queues300"
 	Declare    = "declare"
 	Backlog    = "backlog"
+	Dead       = "dead"
 	Failover   = "failover"
 	Idle       = "idle"
 )

@@ -69,6 +69,7 @@ type Scope string
 const (
 	ManyQueues       Scope = "many queues"
 	ClusterLatencies Scope = "clusters"
+	DeadLetters      Scope = "dead letters"
 )
 
 func scopeOf(s System, workload string) Scope {
@@ -77,6 +78,8 @@ func scopeOf(s System, workload string) Scope {
 		return ManyQueues
 	case s.Nodes > 1 && slices.Contains([]string{W4, W4Leader, W5}, workload):
 		return ClusterLatencies
+	case workload == Dead:
+		return DeadLetters
 	}
 	return ""
 }

@@ -81,9 +81,9 @@ func declareQuorumQueue(ch *amqp091.Channel, queue int) error {
 	return err
 }
 
-func (c *amqpClient) send(ctx context.Context, queue int, body []byte) (*amqp091.DeferredConfirmation, error) {
+func (ch amqpChannel) send(ctx context.Context, queue string, body []byte) (*amqp091.DeferredConfirmation, error) {
 	m := amqp091.Publishing{DeliveryMode: amqp091.Persistent, Body: body}
-	return c.publishers[queue].PublishWithDeferredConfirmWithContext(ctx, "", queueNames[queue], false, false, m)
+	return ch.PublishWithDeferredConfirmWithContext(ctx, "", queue, false, false, m)
 }
 
 func awaitAMQP(ctx context.Context, confirm *amqp091.DeferredConfirmation) error {
@@ -95,7 +95,7 @@ func awaitAMQP(ctx context.Context, confirm *amqp091.DeferredConfirmation) error
 }
 
 func (c *amqpClient) Publish(ctx context.Context, queue int, body []byte) error {
-	confirm, err := c.send(ctx, queue, body)
+	confirm, err := c.publishers[queue].send(ctx, queueNames[queue], body)
 	if err != nil {
 		return err
 	}
@@ -103,10 +103,14 @@ func (c *amqpClient) Publish(ctx context.Context, queue int, body []byte) error 
 }
 
 func (c *amqpClient) Stream(ctx context.Context, queue int, next func([]byte) []byte) error {
+	return c.publishers[queue].stream(ctx, queueNames[queue], next)
+}
+
+func (ch amqpChannel) stream(ctx context.Context, queue string, next func([]byte) []byte) error {
 	// The client takes no context for a write, which blocks for as long as the server blocks the connection.
-	defer context.AfterFunc(ctx, func() { _ = c.publishers[queue].connection.CloseDeadline(time.Now()) })()
+	defer context.AfterFunc(ctx, func() { _ = ch.connection.CloseDeadline(time.Now()) })()
 	return stream(next,
-		func(body []byte) (*amqp091.DeferredConfirmation, error) { return c.send(ctx, queue, body) },
+		func(body []byte) (*amqp091.DeferredConfirmation, error) { return ch.send(ctx, queue, body) },
 		func(confirm *amqp091.DeferredConfirmation) error { return awaitAMQP(ctx, confirm) })
 }
 

@@ -16,6 +16,7 @@ type bourseClient struct {
 	running *Running
 	brokers []*bourse.Broker // indexed by node ID - 1
 	leaders []int            // for each queue that was declared, the index of its leader in brokers
+	source  string           // see workload.Rejecter
 }
 
 func (c *bourseClient) publisher(queue int) *bourse.Broker {
@@ -83,10 +84,13 @@ func (c *bourseClient) CheckLeader() error {
 }
 
 func (c *bourseClient) Stream(ctx context.Context, queue int, next func([]byte) []byte) error {
-	b := c.publisher(queue)
+	return streamTo(ctx, c.publisher(queue), queueNames[queue], next)
+}
+
+func streamTo(ctx context.Context, b *bourse.Broker, queue string, next func([]byte) []byte) error {
 	return stream(next,
 		func(body []byte) (*bourse.Confirm, error) {
-			return b.PublishAsync(ctx, bourse.Message{RoutingKey: queueNames[queue], Body: body}), nil
+			return b.PublishAsync(ctx, bourse.Message{RoutingKey: queue, Body: body}), nil
 		},
 		func(confirm *bourse.Confirm) error { return confirm.Wait(ctx) })
 }

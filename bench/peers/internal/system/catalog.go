@@ -167,12 +167,13 @@ var Catalog = []*Setup{
 			natsLeaders+natsCalls, results.Backlog, results.Failover).beside("bourse3-tls")}},
 	{start: startEmbeddedCluster, Rows: bourseRows(
 		row(results.Bourse, 3, "bourse3", "bourse, 3 nodes in 1 process", fsyncedMajority,
-			"all nodes in the clients' process, no TLS; "+followers, results.W4Leader).embedded())},
+			"all nodes in the clients' process, no TLS; "+followers, results.W4Leader, results.Dead).embedded())},
 	{start: startRabbitMQ(3), server: rabbitServer, Rows: []Row{
 		row(results.Peer, 3, "rabbitmq3", "RabbitMQ, 3 nodes", fsyncedMajority,
-			"clients at the leader; no plugins; "+amqpCalls, results.Declare, results.Backlog, results.Failover).beside("bourse3-tls")}},
+			"clients at the leader; no plugins; "+amqpCalls,
+			results.Declare, results.Backlog, results.Dead, results.Failover).beside("bourse3-tls")}},
 	{start: startServers(3), Rows: bourseRows(
 		row(results.Bourse, 3, "bourse3-tls", "bourse, 3 processes, TLS", fsyncedMajority,
 			"clients of package `remote`, TLS on all connections; "+followers,
-			results.W4Leader, results.Declare, results.Backlog, results.Failover))},
+			results.W4Leader, results.Declare, results.Backlog, results.Dead, results.Failover))},
 }

@@ -140,6 +140,7 @@ var All = []Workload{
 	{Name: results.W2, queues: 1, run: endToEnd(1)},
 	{Name: results.W1, queues: 1, run: publishOnly},
 	{Name: results.W3, queues: W3Queues, run: endToEnd(W3Queues)},
+	{Name: results.Dead, queues: 1, run: deadLetters},
 	{Name: results.Queues1, queues: 1, run: spreadJobs(1)},
 	{Name: results.Queues30, queues: someQueues, run: spreadJobs(someQueues)},
 	{Name: results.Queues300, queues: MaxQueues, run: spreadJobs(MaxQueues)},

@@ -115,6 +115,19 @@ func (m *memory) PublishAtLeader(ctx context.Context, queue int, body []byte) er
 	return err
 }
 
+// The source is queue 1.
+func (m *memory) FillSource(ctx context.Context, next func([]byte) []byte) error {
+	return m.Stream(ctx, 1, next)
+}
+func (m *memory) Ready(context.Context) (int, error) { return len(m.queues[0]), nil }
+
+func (m *memory) Reject(context.Context, int) error {
+	for len(m.queues[1]) > 0 {
+		m.queues[0] <- <-m.queues[1]
+	}
+	return nil
+}
+
 func (m *memory) CheckLeader() error { return m.leaderErr }
 
 func (m *memory) CPU() (own, servers time.Duration) { return 0, 0 }
