@@ -2,8 +2,10 @@ package model
 
 import (
 	"bytes"
+	"encoding/binary"
 	"encoding/hex"
 	"errors"
+	"math/bits"
 	"time"
 	"unsafe"
 
@@ -133,11 +135,32 @@ func (m *Envelope) isCleared() bool {
 }
 
 func (m *Envelope) findBehindTargets(r *wire.Reader) error {
-	for range r.Count(1) {
-		r.Uvarint()
-	}
+	skipTargets(r)
 	m.Decode(r)
 	return r.Err()
+}
+
+// skipTargets moves r behind a list of AppendTargets. Each queue of a fanout reads the whole list for each of its deliveries, so the ids
+// are not decoded. Each ends with the only one of its bytes whose high bit is clear, and those are counted a word at a time.
+func skipTargets(r *wire.Reader) {
+	const highBits = 0x8080808080808080
+	ids := r.Count(1)
+	ahead := *r
+	list := ahead.Rest()
+	rest := list
+	for ids >= 32 && len(rest) >= 32 {
+		high := binary.LittleEndian.Uint64(rest)&highBits | binary.LittleEndian.Uint64(rest[8:])&highBits>>1 |
+			binary.LittleEndian.Uint64(rest[16:])&highBits>>2 | binary.LittleEndian.Uint64(rest[24:])&highBits>>3
+		ids -= 32 - bits.OnesCount64(high)
+		rest = rest[32:]
+	}
+	for ; ids > 0 && len(rest) > 0; rest = rest[1:] {
+		ids -= int(^rest[0] >> 7)
+	}
+	if ids > 0 {
+		r.Fail()
+	}
+	r.Fixed(len(list) - len(rest))
 }
 
 // MessageRoom is how many bytes a caller leaves free after a command: for the id that Envelope.Message writes there, and for what a log may
