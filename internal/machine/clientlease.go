@@ -50,7 +50,7 @@ func (m *Machine) attachLeased(c *AttachLeased, out []Effect) (uint64, []Effect)
 	case c.Prefetch == 0 && len(q.consumers.All()) >= maxLeasedPulls:
 		return AnswerTooMany, out
 	}
-	return m.attachWith(c.Attach, func(added *ledger.Consumer) { added.BeginLease(c.ClientLease, c.LastTag) }, out)
+	return m.attachWith(c.Attach, c, out)
 }
 
 // Leave is the command with which a server that stops leaves a consumer unclaimed. A consumer without a lease is detached.

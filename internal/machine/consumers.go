@@ -29,8 +29,8 @@ func (m *Machine) mayAttach(id model.ConsumerID) bool {
 
 func (m *Machine) attach(c Attach, out []Effect) (uint64, []Effect) { return m.attachWith(c, nil, out) }
 
-// attachWith is attach, and calls complete, unless that is nil, before the consumer gets its first delivery.
-func (m *Machine) attachWith(c Attach, complete func(*ledger.Consumer), out []Effect) (uint64, []Effect) {
+// attachWith is attach, and begins the lease, unless that is nil, before the consumer gets its first delivery.
+func (m *Machine) attachWith(c Attach, lease *AttachLeased, out []Effect) (uint64, []Effect) {
 	out = m.deleteExpired(out)
 	q := m.queue(c.Queue)
 	switch {
@@ -48,10 +48,10 @@ func (m *Machine) attachWith(c Attach, complete func(*ledger.Consumer), out []Ef
 	q.attach(c.Consumer, c.Prefetch, c.Priority)
 	added := q.consumers.Find(c.Consumer)
 	if c.Exclusive {
-		added.MakeExclusive()
+		q.consumers.MakeExclusive(added)
 	}
-	if complete != nil {
-		complete(added)
+	if lease != nil {
+		q.consumers.BeginLease(added, lease.ClientLease, lease.LastTag)
 	}
 	q.markUsed()
 	return AnswerOK, m.advance(q, out)
@@ -254,7 +254,7 @@ func (q *Queue) recall(r Recall, out []Effect) []Effect {
 // requeueSome continues the pending requeues of all consumers, for up to most messages.
 func (q *Queue) requeueSome(most int, out []Effect) []Effect {
 	before := q.ledger.Len()
-	for _, c := range slices.Clone(q.consumers.All()) {
+	for _, c := range slices.Clone(q.consumers.AllRequeueing()) {
 		if left := most - (before - q.ledger.Len()); c.Requeue() != ledger.RequeueNone && (left > 0 || c.Unacked() == 0) {
 			out = q.requeueDeliveries(c, left, out)
 		}

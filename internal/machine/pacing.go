@@ -135,7 +135,7 @@ func (m *Machine) StepsLeft(id model.QueueID, until uint64) (more bool, _ uint64
 	if until == 0 {
 		until = q.Count.Delivered + q.consumers.Room()
 	}
-	leaves := q.consumers.Requeueing() > 0 && slices.ContainsFunc(q.consumers.All(), (*ledger.Consumer).Detaching)
+	leaves := slices.ContainsFunc(q.consumers.AllRequeueing(), (*ledger.Consumer).Detaching)
 	return leaves || q.Count.Delivered < until && q.canDeliver(), until
 }
 

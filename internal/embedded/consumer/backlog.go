@@ -38,13 +38,26 @@ func viewLocked(state *replicastate.State, q *machine.Queue, id model.ConsumerID
 	return v
 }
 
-// peersOf returns the number of consumers of q, and whether any but id has room for a delivery.
-func peersOf(q *machine.Queue, id model.ConsumerID) (n int, room bool) {
+// peerCount is the result of one scan of a queue's consumers, which serves for all of them.
+type peerCount struct {
+	all, withRoom int
+	lastWithRoom  model.ConsumerID
+}
+
+func countPeers(q *machine.Queue) (p peerCount) {
 	for peer := range q.Consumers {
-		n++
-		room = room || peer.ID != id && !peer.Standby && peer.Unacked < peer.Prefetch
+		p.all++
+		if !peer.Standby && peer.Unacked < peer.Prefetch {
+			p.withRoom++
+			p.lastWithRoom = peer.ID
+		}
 	}
-	return n, room
+	return p
+}
+
+// of returns the number of consumers, and whether any but id has room for a delivery.
+func (p peerCount) of(id model.ConsumerID) (n int, room bool) {
+	return p.all, p.withRoom > 1 || p.withRoom == 1 && p.lastWithRoom != id
 }
 
 // NextDelivery returns the level and the arrival time of the message that a queue of m would deliver next. If there is none, the result
@@ -115,7 +128,7 @@ func (c *Consumer) Peers() (n int, room bool) {
 			n = c.inSet.proxy.view.peers
 			room = c.inSet.proxy.view.peerHasRoom
 		} else if q := m.Queues[c.queue.ID]; q != nil {
-			n, room = peersOf(q, c.id)
+			n, room = countPeers(q).of(c.id)
 		}
 	})
 	return n, room

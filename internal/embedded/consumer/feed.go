@@ -133,12 +133,13 @@ func (f *feed) Take(always bool) func([]byte) []byte {
 		if b.first {
 			b.queues = append(b.queues, q.Def.ID)
 		}
+		peers := countPeers(q)
 		for id := range q.Subscribers {
 			if id.Session() != f.session {
 				continue
 			}
 			v := viewLocked(state, q, id)
-			v.peers, v.peerHasRoom = peersOf(q, id)
+			v.peers, v.peerHasRoom = peers.of(id)
 			views[id] = v
 			if v != f.sentViews[id] {
 				send = send || v.urgent(f.sentViews[id])

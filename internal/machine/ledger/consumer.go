@@ -13,12 +13,13 @@ type Consumer struct {
 	lastServed  uint64       // ConsumerSet.deliveries at its last delivery
 	oldest      model.SlotID // ends of the list of its unacked deliveries
 	newest      model.SlotID
-	priority    int32 // the highest is served first
-	pull        bool  // it was attached without a prefetch, for Get
-	exclusive   bool  // no other consumer may attach until this one is cancelled
-	cancelled   bool  // it only keeps its unacked messages, see Cancel
-	standby     bool  // another consumer is the active one, see singleActive
-	index       int   // in ConsumerSet.eligible; -1: it is not there
+	priority    int32  // the highest is served first
+	pull        bool   // it was attached without a prefetch, for Get
+	exclusive   bool   // no other consumer may attach until this one is cancelled
+	cancelled   bool   // it only keeps its unacked messages, see Cancel
+	standby     bool   // another consumer is the active one, see singleActive
+	index       int    // in ConsumerSet.eligible; -1: it is not there
+	position    uint64 // rises in the order of attachment; not part of the state
 	requeue     requeueState
 	lease       *clientLease // nil unless it outlives its server
 	failures    consumerFailures
@@ -49,9 +50,6 @@ func (c *Consumer) Oldest() model.SlotID { return c.oldest }
 
 // Pulls reports whether c was attached for Get.
 func (c *Consumer) Pulls() bool { return c.pull }
-
-// MakeExclusive keeps other consumers from attaching, if c is a subscription.
-func (c *Consumer) MakeExclusive() { c.exclusive = c.exclusive || c.Receives() }
 
 // Receives reports whether c is a subscription as users see it: it is neither for Get nor cancelled.
 func (c *Consumer) Receives() bool { return !c.pull && !c.cancelled }

@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/boursemq/bourse/internal/model"
@@ -19,14 +18,17 @@ import (
 //  4. byID, if it exists, has exactly the consumers of all.
 //  5. Only a subscribed consumer that is not being detached has a window.
 //  6. Only a failing consumer rests, and firstRestEnd is the earliest end of all rests.
+//  7. counts, topPriority and requeueing are what a scan of all would give.
 type ConsumerSet struct {
-	all        []*Consumer                    // in order of attachment
+	all        consumerList
 	byID       map[model.ConsumerID]*Consumer // an index of all; nil until there were more than maxLinearSearch
+	byKey      map[model.ClientKey]*Consumer  // those with a lease that are not being detached
 	eligible   []*Consumer
 	deliveries uint64 // counts the turns in which consumers were served
-	requeueing int    // consumers whose messages are being requeued
-	amqp       int    // consumers that serve AMQP clients
-	inTurn     bool   // eligible is ordered without regard to unacked messages
+	counts     consumerCounts
+	requeueing consumerList // consumers whose messages are being requeued
+	amqp       int          // consumers that serve AMQP clients
+	inTurn     bool         // eligible is ordered without regard to unacked messages
 
 	single singleActive
 
@@ -43,7 +45,10 @@ func (r *ConsumerSet) All() []*Consumer { return r.all }
 func (r *ConsumerSet) Deliveries() uint64 { return r.deliveries }
 
 // Requeueing returns the number of consumers whose messages are being requeued.
-func (r *ConsumerSet) Requeueing() int { return r.requeueing }
+func (r *ConsumerSet) Requeueing() int { return len(r.requeueing) }
+
+// AllRequeueing returns those consumers in the order of attachment. The caller must not change the slice.
+func (r *ConsumerSet) AllRequeueing() []*Consumer { return r.requeueing }
 
 // FirstExpiry returns when the lease of an unclaimed consumer next ends, or 0.
 func (r *ConsumerSet) FirstExpiry() model.Instant { return r.firstExpiry }
@@ -89,11 +94,20 @@ func (r *ConsumerSet) SetLookahead(c *Consumer, prefetch, window int32) {
 
 // Cancel leaves c only its unacked messages. standby says that the queue has SingleActiveConsumer.
 func (r *ConsumerSet) Cancel(c *Consumer, standby bool) {
+	r.count(c, -1)
 	c.cancelled = true
+	r.count(c, 1)
 	c.setPrefetch(0)
 	c.standby = standby
 	r.Fix(c)
 	r.deactivate(c)
+}
+
+// MakeExclusive keeps other consumers from attaching, if c is a subscription.
+func (r *ConsumerSet) MakeExclusive(c *Consumer) {
+	r.count(c, -1)
+	c.exclusive = c.exclusive || c.Receives()
+	r.count(c, 1)
 }
 
 // Served records that c has just got a delivery, which counts as that many turns.
@@ -125,26 +139,14 @@ func (r *ConsumerSet) Stats(yield func(model.ConsumerStats) bool) {
 }
 
 // Subscribed returns the number of subscribed consumers. Consumers for Get and cancelled consumers do not count.
-func (r *ConsumerSet) Subscribed() int {
-	n := 0
-	for _, c := range r.all {
-		if c.Receives() {
-			n++
-		}
-	}
-	return n
-}
+func (r *ConsumerSet) Subscribed() int { return int(r.counts.subscribed) }
 
 // HasSubscribed reports whether there are subscribed consumers.
-func (r *ConsumerSet) HasSubscribed() bool {
-	return slices.ContainsFunc(r.all, (*Consumer).Receives)
-}
+func (r *ConsumerSet) HasSubscribed() bool { return r.counts.subscribed > 0 }
 
 // ConflictsWithExclusive reports whether a new consumer must be refused because it or an attached consumer is exclusive.
 func (r *ConsumerSet) ConflictsWithExclusive(exclusive bool) bool {
-	return slices.ContainsFunc(r.all, func(c *Consumer) bool {
-		return (exclusive || c.exclusive) && c.Receives() && !c.Detaching()
-	})
+	return r.counts.exclusive > 0 || exclusive && r.counts.staying > 0
 }
 
 // HasWindows reports whether a consumer has a window.
@@ -199,9 +201,11 @@ func (r *ConsumerSet) add(c *Consumer) {
 	c.index = -1
 	c.oldest = model.NoSlot
 	c.newest = model.NoSlot
-	if len(r.all) == 0 || c.priority > r.topPriority {
-		r.topPriority = c.priority
+	if n := len(r.all); n > 0 {
+		c.position = r.all[n-1].position + 1
 	}
+	r.raiseTopPriority(c)
+	r.count(c, 1)
 	r.all = append(r.all, c)
 	r.amqp += int(bit(c.id.OfAMQP()))
 	switch {
@@ -221,11 +225,10 @@ func (r *ConsumerSet) detach(c *Consumer) {
 	r.Fix(c)
 	r.amqp -= int(bit(c.id.OfAMQP()))
 	delete(r.byID, c.id)
-	if i := slices.Index(r.all, c); i >= 0 {
-		r.all = slices.Delete(r.all, i, i+1)
-	}
-	if c.priority == r.topPriority && len(r.all) > 0 && r.all[0].priority != c.priority {
-		r.topPriority = slices.MaxFunc(r.all, func(a, b *Consumer) int { return cmp.Compare(a.priority, b.priority) }).priority
+	r.all.remove(c)
+	r.count(c, -1)
+	if r.counts.atTop == 0 {
+		r.findTopPriority()
 	}
 }
 

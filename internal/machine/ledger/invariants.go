@@ -72,6 +72,25 @@ func (r *ConsumerSet) Check() {
 	}
 	r.checkRests()
 	r.checkLeases()
+	r.checkIndex()
+}
+
+// checkIndex tests invariant 7 of a ConsumerSet.
+func (r *ConsumerSet) checkIndex() {
+	scan, keys := ConsumerSet{topPriority: r.topPriority}, 0
+	for i, c := range r.all {
+		invariant.Check(i == 0 || r.all[i-1].position < c.position, "consumers 7: consumer %x is out of order", c.id)
+		invariant.Check(c.priority <= r.topPriority, "consumers 7: consumer %x is above the top priority", c.id)
+		scan.count(c, 1)
+		keys += int(bit(c.HasLease() && !c.Detaching()))
+		if c.requeue.why != RequeueNone {
+			scan.requeueing = append(scan.requeueing, c)
+		}
+	}
+	invariant.Check(scan.counts == r.counts, "consumers 7: %+v, counted %+v", scan.counts, r.counts)
+	invariant.Check(len(r.all) == 0 || r.counts.atTop > 0, "consumers 7: none has the top priority")
+	invariant.Check(slices.Equal(scan.requeueing, r.requeueing), "consumers 7: the list of %d requeues is wrong", len(r.requeueing))
+	invariant.Check(keys == len(r.byKey), "consumers 7: %d keys, %d in the index", keys, len(r.byKey))
 }
 
 // checkRests tests invariant 6 of a ConsumerSet.

@@ -50,10 +50,10 @@ func (c *Consumer) Unclaimed() bool { return c.lease != nil && c.lease.unclaimed
 func (c *Consumer) HasLease() bool { return c.lease != nil }
 
 // BeginLease lets the tags of the new consumer c begin after lastTag, and gives it the lease l unless that has no length.
-func (c *Consumer) BeginLease(l model.ClientLease, lastTag uint64) {
+func (r *ConsumerSet) BeginLease(c *Consumer, l model.ClientLease, lastTag uint64) {
 	c.lastTag = lastTag
 	if l.Length > 0 {
-		c.lease = &clientLease{ClientLease: l}
+		r.setLease(c, &clientLease{ClientLease: l})
 	}
 }
 
@@ -136,16 +136,6 @@ func (r *ConsumerSet) RenewUnclaimed(now model.Instant) {
 		}
 	}
 	r.findFirstExpiry()
-}
-
-// WithKey returns the consumer that can be claimed with a key, or nil.
-func (r *ConsumerSet) WithKey(key model.ClientKey) *Consumer {
-	for _, c := range r.all {
-		if c.lease != nil && c.lease.Key == key && !c.Detaching() {
-			return c
-		}
-	}
-	return nil
 }
 
 // endUnclaimed is called when c is claimed or detached.

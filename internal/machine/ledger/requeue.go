@@ -23,8 +23,17 @@ const (
 func (b requeueState) detaches() bool { return b.why >= RequeueClosed }
 
 func (r *ConsumerSet) setRequeue(c *Consumer, back requeueState) {
-	r.requeueing += int(bit(back.why != RequeueNone)) - int(bit(c.requeue.why != RequeueNone))
+	r.count(c, -1)
 	c.requeue = back
+	r.count(c, 1)
+	if back.why == RequeueNone {
+		r.requeueing.remove(c)
+	} else {
+		r.requeueing.insert(c)
+	}
+	if back.detaches() {
+		r.releaseKey(c)
+	}
 	r.Fix(c)
 }
 

@@ -76,6 +76,9 @@ func (r *ConsumerSet) Candidate() (best *Consumer) {
 	for _, c := range r.all {
 		if !c.pull && c.prefetch > 0 && (best == nil || c.priority > best.priority) {
 			best = c
+			if c.priority == r.topPriority {
+				break
+			}
 		}
 	}
 	return best

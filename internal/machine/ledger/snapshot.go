@@ -268,7 +268,7 @@ func (r *ConsumerSet) DecodeLeases(in *wire.Reader) {
 		for range in.Count(2) {
 			l.withdrawn = append(l.withdrawn, withdrawal{in.Uvarint(), model.TagState(in.Byte())})
 		}
-		c.lease = l
+		r.setLease(c, l)
 		if !c.hasValidLease() {
 			in.Fail()
 		}
