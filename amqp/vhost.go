@@ -130,10 +130,21 @@ func asUnavailable(cause error) error {
 func (v *vhost) queue(name string) resource    { return resource{"queue", name, v.name} }
 func (v *vhost) exchange(name string) resource { return resource{"exchange", name, v.name} }
 
-func (v *vhost) lockName(name string) (unlock func()) {
-	mu := &v.names[crc32.ChecksumIEEE([]byte(name))%uint32(len(v.names))]
-	mu.Lock()
-	return mu.Unlock
+// lockName locks one name or several. A goroutine must not call it again before it has unlocked them.
+func (v *vhost) lockName(names ...string) (unlock func()) {
+	var needed [len(v.names)]bool
+	for _, name := range names {
+		needed[crc32.ChecksumIEEE([]byte(name))%uint32(len(v.names))] = true
+	}
+	each := func(f func(*sync.Mutex)) {
+		for i := range needed {
+			if needed[i] {
+				f(&v.names[i])
+			}
+		}
+	}
+	each((*sync.Mutex).Lock)
+	return func() { each((*sync.Mutex).Unlock) }
 }
 
 // cleanUp makes a call that no client waits for, and that must outlive the connection which caused it. It returns false if the
@@ -218,36 +229,64 @@ func (v *vhost) deleteQueuesOf(c *connection) {
 		}
 	}
 	v.mu.Unlock()
-	for _, name := range names {
-		v.deleteAbandoned(name)
+	v.deleteAbandoned(names)
+}
+
+// queuesPerDeletion is the number of abandoned queues that share a call. In a cluster each call takes two commits.
+const queuesPerDeletion = 256
+
+// deleteAbandoned deletes those of the queues that are still abandoned. It stops at a failure, since each may take closeTimeout, and sweep
+// tries again.
+func (v *vhost) deleteAbandoned(names []string) {
+	for some := range slices.Chunk(names, queuesPerDeletion) {
+		if !v.deleteSomeAbandoned(some) {
+			return
+		}
 	}
 }
 
-// deleteAbandoned deletes a queue if it is still abandoned. After a failure it returns false, and sweep tries again.
-func (v *vhost) deleteAbandoned(name string) bool {
-	defer v.lockName(name)()
+func (v *vhost) deleteSomeAbandoned(names []string) bool {
+	defer v.lockName(names...)()
 	v.mu.Lock()
-	abandoned := v.abandoned[name]
+	names = slices.DeleteFunc(names, func(name string) bool { return !v.abandoned[name] })
 	v.mu.Unlock()
-	if !abandoned {
-		return true
+	if len(names) > 0 && !v.cleanUp(v.queue(names[0]), func(ctx context.Context) error { return v.deleteExclusive(ctx, names) }) {
+		return false
 	}
-	done := v.cleanUp(v.queue(name), func(ctx context.Context) error {
-		q, err := v.broker.QueueContext(ctx, name)
-		if err == nil && q.Exclusive {
-			err = v.broker.Delete(ctx, q)
-		}
-		if errors.Is(err, bourse.ErrLocked) { // Another session has declared a queue of that name.
-			return nil
-		}
-		return unlessGone(err)
-	})
-	if done {
-		v.mu.Lock()
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, name := range names {
 		delete(v.abandoned, name)
-		v.mu.Unlock()
 	}
-	return done
+	return true
+}
+
+// deleteExclusive deletes those of the queues that are exclusive, and belong to the session of the broker.
+func (v *vhost) deleteExclusive(ctx context.Context, names []string) error {
+	var queues []bourse.Declaration
+	lookUp := ctx
+	for _, name := range names {
+		q, err := v.broker.QueueContext(lookUp, name)
+		if unlessGone(err) != nil {
+			return err
+		}
+		if err == nil && q.Exclusive {
+			queues = append(queues, q)
+		}
+		lookUp = backend.LocalView(ctx) // the first call has brought it up to date
+	}
+	if len(queues) == 0 {
+		return nil
+	}
+	err := v.broker.Delete(ctx, queues...)
+	switch {
+	case !errors.Is(err, bourse.ErrLocked):
+		return unlessGone(err)
+	case len(names) == 1: // Another session has declared a queue of that name.
+		return nil
+	}
+	half := len(names) / 2
+	return errors.Join(v.deleteExclusive(ctx, names[:half]), v.deleteExclusive(ctx, names[half:]))
 }
 
 // forgetIfGone drops the owner of a queue that does not exist any more.
@@ -276,11 +315,7 @@ func (v *vhost) sweep() {
 			v.forgetIfGone(name)
 		}
 	}
-	for _, name := range abandoned {
-		if !v.deleteAbandoned(name) {
-			return // Each failure may hold up the monitor for closeTimeout.
-		}
-	}
+	v.deleteAbandoned(abandoned)
 }
 
 // findExchange returns the exchange with that name. If there is none, the error matches bourse.ErrNoExchange.
