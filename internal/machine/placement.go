@@ -39,8 +39,13 @@ const placeStep = 256
 // NextPlacement returns the next step towards p, or nil if the group has carried out p or a later plan.
 func (m *Machine) NextPlacement(p topology.Plan) *Place {
 	c := Place{upTo: p.Last, of: p.Topology}
+	planned := p.Queues
 	for _, q := range m.Order {
-		if len(c.drop) < placeStep && p.Topology.Deleted(q.Def.ID) {
+		for len(planned) > 0 && planned[0] < q.Def.ID {
+			planned = planned[1:]
+		}
+		stays := len(planned) > 0 && planned[0] == q.Def.ID // this spares nearly all queues the lookup
+		if !stays && len(c.drop) < placeStep && p.Topology.Deleted(q.Def.ID) {
 			c.drop = append(c.drop, q.Def.ID)
 		}
 	}

@@ -280,3 +280,13 @@ func TestLocalQueueIsInNoRaftGroup(t *testing.T) {
 	s.apply(AppendLeave(nil, session))
 	require.Empty(t, s.m.Topology.LocalQueues())
 }
+
+// Each node asks for each declaration, so a lookup for each queue would make many declarations quadratic.
+func TestNextPlacementLooksUpNoPlannedQueue(t *testing.T) {
+	metadata, g := newMetadata(t), newShared(t, NewGroupMachine())
+	require.Equal(t, AnswerOK, metadata.declares(topology.Grouping{MaxGroups: 1}, model.Settings{Name: "a"}, model.Settings{Name: "b"}))
+	g.follows(metadata)
+	plan := metadata.m.Topology.Plans()[0]
+	plan.Topology = nil
+	require.Nil(t, g.m.NextPlacement(plan))
+}

@@ -26,18 +26,20 @@ func (t *Topology) IsLocal(id model.QueueID) bool { return t.Group(id) == localG
 // LocalQueues returns the local queues of each session, by ascending id.
 func (t *Topology) LocalQueues() map[uint32][]model.QueueID {
 	all := map[uint32][]model.QueueID{}
-	for id, owner := range t.Owners {
-		if t.IsLocal(id) {
-			all[uint32(owner)] = append(all[uint32(owner)], id)
-		}
+	for _, id := range t.localIDs() {
+		session := uint32(t.Owner(id))
+		all[session] = append(all[session], id)
 	}
 	return all
 }
 
 func (t *Topology) localIDs() (ids []model.QueueID) {
-	for id := range t.Owners {
-		if t.IsLocal(id) {
-			ids = append(ids, id)
+	if btree.Len(t.owners) == 0 {
+		return nil
+	}
+	for h := range btree.All(t.homes) {
+		if h.group == localGroup {
+			ids = append(ids, h.id)
 		}
 	}
 	return ids

@@ -128,11 +128,7 @@ func (t *Topology) AssignGroups(created []model.QueueDef, g Grouping) {
 			sets[def.AtomicSet] = i
 		}
 	}
-	for q := range btree.All(t.queueIDs) {
-		if i, ok := t.findGroup(t.Group(q.id)); ok {
-			count(q.def, i)
-		}
-	}
+	t.eachGrouped(count)
 	for _, l := range g.Loads {
 		if i, ok := t.findGroup(l.Group); ok && l.Commands == Stalled && g.Replicas != 0 {
 			work[i] = Stalled
@@ -172,6 +168,23 @@ func (t *Topology) AssignGroups(created []model.QueueDef, g Grouping) {
 		count(&def, i)
 		t.raftGroups[i].last = def.ID
 		btree.ReplaceOrInsert(t.homes, home{def.ID, t.raftGroups[i].number})
+	}
+}
+
+// eachGrouped calls f for each queue of a Raft group, by ascending id, with the index of that group in raftGroups. It runs for each
+// declaration, so it merges the queues with their homes instead of looking each one up.
+func (t *Topology) eachGrouped(f func(def *model.QueueDef, group int)) {
+	homes := slices.AppendSeq(make([]home, 0, btree.Len(t.homes)), btree.All(t.homes))
+	for q := range btree.All(t.queueIDs) {
+		for len(homes) > 0 && homes[0].id < q.id {
+			homes = homes[1:]
+		}
+		if len(homes) == 0 || homes[0].id != q.id {
+			continue
+		}
+		if i, ok := t.findGroup(homes[0].group); ok {
+			f(q.def, i)
+		}
 	}
 }
 

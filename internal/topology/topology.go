@@ -1,6 +1,8 @@
 package topology
 
 import (
+	"iter"
+
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
@@ -176,6 +178,28 @@ func (t *Topology) QueueCount() int { return btree.Len(t.queueNames) }
 // Deleted reports whether a queue with that id does not exist, and never will.
 func (t *Topology) Deleted(id model.QueueID) bool {
 	return id < t.nextID && !btree.Has(t.queueIDs, numbered{id: id})
+}
+
+// Delta says which queues may differ between a topology and an earlier one, so that a caller need not look at all of them.
+type Delta struct {
+	FirstNew model.QueueID // the queues with lower ids are not new
+	Deletes  bool          // a queue may have been deleted in between, even one that neither topology has
+}
+
+// Since returns the Delta from an earlier topology of the same log, or from nothing if that is nil.
+func (t *Topology) Since(earlier *Topology) Delta {
+	if earlier == nil {
+		return Delta{Deletes: true}
+	}
+	created := t.nextID - earlier.nextID // ids are never reused
+	return Delta{FirstNew: earlier.nextID, Deletes: model.QueueID(t.QueueCount()) != model.QueueID(earlier.QueueCount())+created}
+}
+
+// QueuesFrom yields the queues with an id of at least first, by ascending id.
+func (t *Topology) QueuesFrom(first model.QueueID) iter.Seq[model.QueueDef] {
+	return func(yield func(model.QueueDef) bool) {
+		btree.AscendGreaterOrEqual(t.queueIDs, numbered{id: first}, func(q numbered) bool { return yield(*q.def) })
+	}
 }
 
 // NextID returns the id that the next queue or schedule will get.

@@ -476,3 +476,34 @@ func TestTopologyVersionFollowsItsFields(t *testing.T) {
 		require.Equal(t, want, declared(t, def).AppendTo(nil)[0])
 	}
 }
+
+// A node follows each declaration, and must not have to look at the older queues for that.
+func TestSinceNamesOnlyWhatHasChanged(t *testing.T) {
+	with := func(top *Topology, name string) *Topology {
+		next, _, err := top.Declare([]model.Declaration{model.Settings{Name: name}})
+		require.NoError(t, err)
+		return next
+	}
+	without := func(top *Topology, name string) *Topology {
+		next, _, err := top.Remove([]model.Declaration{model.Settings{Name: name}})
+		require.NoError(t, err)
+		return next
+	}
+	check := func(later, earlier *Topology, deletes bool, added ...string) {
+		t.Helper()
+		delta := later.Since(earlier)
+		var names []string
+		for def := range later.QueuesFrom(delta.FirstNew) {
+			names = append(names, def.Name)
+		}
+		require.Equal(t, added, names)
+		require.Equal(t, deletes, delta.Deletes)
+	}
+	old := with(New(Limits{}), "old")
+	check(old, nil, true, model.ParkingQueue, "old")
+	check(old, old, false)
+	check(with(with(old, "b"), "a"), old, false, "b", "a")
+	check(without(old, "old"), old, true)
+	check(with(without(old, "old"), "old"), old, true, "old")
+	check(without(with(old, "brief"), "brief"), old, true)
+}

@@ -3,6 +3,7 @@ package replicaset
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -65,11 +66,11 @@ func (rs *Set) follow(ctx, placeCtx context.Context) error {
 	rs.mu.Lock()
 	t, generation := rs.newest, rs.generation
 	rs.mu.Unlock()
-	plans := t.Plans()
-	if err := errors.Join(rs.openGroups(ctx, plans), rs.followOwnLogs(ctx, t)); err != nil {
+	plans, delta := t.Plans(), t.Since(rs.followed)
+	if err := errors.Join(rs.openGroups(ctx, plans), rs.followOwnLogs(ctx, t, delta)); err != nil {
 		return err
 	}
-	if !rs.locals.follow(placeCtx, t) || !rs.placeAll(placeCtx, plans) {
+	if !rs.locals.follow(placeCtx, t) || !rs.placeAll(placeCtx, plans, delta) {
 		if placeCtx.Err() == nil {
 			rs.env.Clock.AfterFunc(openBackoff, rs.wake)
 		}
@@ -83,12 +84,15 @@ func (rs *Set) follow(ctx, placeCtx context.Context) error {
 	rs.closeOverlaysBut(t)
 	rs.sendUpdates(t)
 	rs.reportAllEnding()
-	for id := range rs.queues.all {
-		if t.Deleted(id) {
-			rs.queues.delete(id)
+	if delta.Deletes {
+		for id := range rs.queues.all {
+			if t.Deleted(id) {
+				rs.queues.delete(id)
+			}
 		}
 	}
 	rs.locals.closeEnded(t)
+	rs.followed = t
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	rs.routed = generation
@@ -133,13 +137,14 @@ func (rs *Set) put(number uint64, ids ...model.QueueID) {
 }
 
 // placeAll returns true when this node's replicas of all groups have the queues of their plans.
-func (rs *Set) placeAll(ctx context.Context, plans []topology.Plan) bool {
+func (rs *Set) placeAll(ctx context.Context, plans []topology.Plan, delta topology.Delta) bool {
 	var placing sync.WaitGroup
 	var late atomic.Bool
 	for _, plan := range plans {
 		placing.Go(func() {
 			if rs.place(ctx, plan) {
-				rs.put(plan.Group, plan.Queues...)
+				old, _ := slices.BinarySearch(plan.Queues, delta.FirstNew)
+				rs.put(plan.Group, plan.Queues[old:]...)
 			} else {
 				late.Store(true)
 			}

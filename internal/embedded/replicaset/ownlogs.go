@@ -14,7 +14,26 @@ import (
 
 // followOwnLogs opens and closes the replicas of queues that are in no Raft group and so have a replica of their own. It serves only
 // clusters that declared queues before they shared Raft groups.
-func (rs *Set) followOwnLogs(ctx context.Context, t *topology.Topology) (failed error) {
+func (rs *Set) followOwnLogs(ctx context.Context, t *topology.Topology, delta topology.Delta) (failed error) {
+	if delta.Deletes {
+		failed = rs.closeOwnLogs(t)
+	}
+	for def := range t.QueuesFrom(delta.FirstNew) {
+		if rs.Of(def.ID) != nil || t.Group(def.ID) != 0 {
+			continue
+		}
+		first := model.QueueDef{ID: def.ID, Settings: t.Declared(def)}
+		if err := rs.open(ctx, topology.OwnLog(def.ID), func() *machine.Machine { return machine.NewQueueMachine(first, 1) }); err != nil {
+			failed = errors.Join(failed, errtext.Errorf("queue %q: %w", def.Name, err))
+			continue
+		}
+		rs.put(topology.OwnLog(def.ID), def.ID)
+	}
+	return failed
+}
+
+// closeOwnLogs closes the replicas of the queues that t has deleted.
+func (rs *Set) closeOwnLogs(t *topology.Topology) (failed error) {
 	rs.mu.Lock()
 	var gone []*replica.Replica
 	for id, r := range rs.queues.all {
@@ -27,17 +46,6 @@ func (rs *Set) followOwnLogs(ctx context.Context, t *topology.Topology) (failed 
 	rs.mu.Unlock()
 	for _, r := range gone {
 		failed = errors.Join(failed, r.Close(engine.ErrQueueGone))
-	}
-	for def := range t.Queues {
-		if rs.Of(def.ID) != nil || t.Group(def.ID) != 0 {
-			continue
-		}
-		first := model.QueueDef{ID: def.ID, Settings: t.Declared(def)}
-		if err := rs.open(ctx, topology.OwnLog(def.ID), func() *machine.Machine { return machine.NewQueueMachine(first, 1) }); err != nil {
-			failed = errors.Join(failed, errtext.Errorf("queue %q: %w", def.Name, err))
-			continue
-		}
-		rs.put(topology.OwnLog(def.ID), def.ID)
 	}
 	return failed
 }

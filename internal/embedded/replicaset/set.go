@@ -45,6 +45,8 @@ type Set struct {
 	overlays        overlays       // of the durable queues
 	closing         sync.WaitGroup // replicas of transient queues and overlays that are being closed
 
+	followed *topology.Topology // that of the last complete call of follow, which owns it; nil: there was none
+
 	wakes    atomic.Bool // the timer of wakeLater is set
 	outdated atomic.Bool // routed < required; stored under mu
 
