@@ -109,6 +109,7 @@ func (b *Broker) visible(ctx context.Context) backend.Backend {
 func (b *Broker) browse(ctx context.Context, queue string, opts BrowseOptions) iter.Seq2[*Browsed, error] {
 	return func(yield func(*Browsed, error) bool) {
 		r, err := opts.request(queue)
+		r.Wanted = backend.WantedIn(b.guard.Shield(ctx))
 		var page []backend.Browsed
 		visible := b.visible(ctx)
 		for err == nil && !r.Cursor.Done {
@@ -255,9 +256,8 @@ func (b *Broker) Cancel(ctx context.Context, l Locator) error {
 // A job with a GroupID blocks its group until its handler returns, its consumer settles it or its ack deadline passes, so that the next job
 // does not overlap with it. WorkOptions.AutoExtend keeps extending that deadline, up to the job's timeout.
 //
-// With Queue.Status, Abort looks up the message that Status reports. Otherwise it scans the queue, unacked messages first, and may miss one
-// that changes state meanwhile. If the queue has no job with the ID, Abort scans its dead-letter queues as Job does, and removes the job's
-// dead letter. If several messages have the ID, each call removes one.
+// Abort finds the job as quickly as Job does. If several messages have the ID, each call removes one: with Queue.Status the one that Status
+// reports, and otherwise an unacked one first. If the queue has no job with the ID, Abort removes the job's dead letter.
 //
 // Errors are those of Cancel and Job. ErrNotFound can also mean that the job has already finished.
 func (b *Broker) Abort(ctx context.Context, queue, id string) error {
@@ -298,8 +298,8 @@ func (b *Broker) Promote(ctx context.Context, l Locator) error {
 // Status and Browse show the new time, while Message.DeliverAt stays as it was published. Like a backoff, the wait of a job that was
 // delivered before does not follow later corrections of the wall clock.
 //
-// Without Queue.Status, Reschedule scans the queue, delayed messages first. It does not look in other queues, so a job that has died is
-// ErrNotFound.
+// Reschedule finds the job as quickly as Job does. Of several jobs with the ID it takes the one that Status reports, and without
+// Queue.Status a delayed one first. It does not look in other queues, so a job that has died is ErrNotFound.
 //
 // Errors: ErrNotWaiting if a consumer has the job; ErrPrecondition for a durable job in a Sleep or an Await, and for a dead letter in a
 // queue without consumers; an *InvalidError for the zero time, or one that is more than MaxDelay ahead; ErrDiskFull; ErrOldMember; and
@@ -493,8 +493,7 @@ func (b *Broker) locateLiveOrDead(ctx context.Context, queue, id string) (Locato
 	return locatorAt(dead.Queue, dead.QueueID, dead.Position, dead.Origin), nil
 }
 
-// locate finds a message by ID. It scans the queue only if the status index does not cover all messages, and then begins with
-// the messages in the state first.
+// locate finds a message by ID. If the status index does not cover all messages, it prefers one in the state first.
 func (b *Broker) locate(ctx context.Context, queue, id string, first State) (Locator, error) {
 	t, err := b.backend.Track(ctx, queue, id, false)
 	switch {
@@ -518,7 +517,7 @@ func (b *Broker) locate(ctx context.Context, queue, id string, first State) (Loc
 // search returns the first message with an ID among those that Browse returns with opts, or ErrNotFound.
 func (b *Broker) search(ctx context.Context, queue, id string, opts BrowseOptions) (*Browsed, error) {
 	var unreadable error
-	for m, err := range b.browse(ctx, queue, opts) {
+	for m, err := range b.browse(backend.WithWanted(ctx, backend.Wanted{IDs: []string{id}}), queue, opts) {
 		switch {
 		case m == nil:
 			return nil, err

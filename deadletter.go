@@ -272,7 +272,8 @@ func (r *replay) candidates(ctx context.Context, from string) iter.Seq2[*Browsed
 			yield(nil, err)
 			return
 		}
-		for m, err := range r.b.browse(ctx, from, BrowseOptions{States: []State{StateReady, StateDelayed}}) {
+		narrowed := backend.WithWanted(ctx, backend.Wanted{IDs: r.opts.IDs})
+		for m, err := range r.b.browse(narrowed, from, BrowseOptions{States: []State{StateReady, StateDelayed}}) {
 			if (m == nil || end.Shards == "" || Mark(end).Covers(m.Locator)) && !yield(m, err) {
 				return
 			}

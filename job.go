@@ -102,8 +102,12 @@ type History struct {
 const NoHistory time.Duration = -1
 
 // Job returns the record of the job with an ID, which may be in the queue, a dead letter of it, or finished. With the queue "" it searches
-// all queues. Of several jobs with the ID it prefers one that is still to run, and otherwise the latest. It may have to read all jobs;
-// Status is the quick lookup.
+// all queues. Of several jobs with the ID it prefers one that is still to run, and otherwise the latest.
+//
+// Its cost does not depend on the backlog. The first call that names a job by ID reads the queue once, to build an index of about 20 bytes
+// per message, and later calls read only what has arrived since. The index is dropped after 10 to 20 minutes without use, or when
+// publishers need its memory; while it has no room, each call scans the queue. For a dead, finished or unknown job, Job also reads the
+// Queue.History, which has no index.
 //
 // Errors: those of Jobs; ErrNotFound, or ErrStorage or ErrNoQuorum if the job may be where it could not look.
 func (b *Broker) Job(ctx context.Context, queue, id string) (JobRecord, error) {
@@ -129,8 +133,8 @@ func (b *Broker) Job(ctx context.Context, queue, id string) (JobRecord, error) {
 // order of Browse. The finished jobs of all queues follow, newest first. A job that changes its state meanwhile may appear twice or not
 // at all. All that Jobs shows is durable.
 //
-// There is no index. One call examines about 250,000 small jobs and returns about 4 MiB at most, and holds up no publisher or consumer. A
-// client needs the right to consume from each queue, also from the dead-letter queue of a dead job.
+// Only JobQuery.ID has an index; see Job. One call examines about 250,000 small jobs and returns about 4 MiB at most, and holds up no
+// publisher or consumer. A client needs the right to consume from each queue, also from the dead-letter queue of a dead job.
 //
 // Errors: ErrNotFound for a queue that does not exist, an *InvalidError, ErrOldMember, ErrNoQuorum, ErrClosed or ctx.Err().
 func (b *Broker) Jobs(ctx context.Context, q JobQuery) (JobPage, error) {

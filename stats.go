@@ -457,7 +457,7 @@ type MemoryStats struct {
 	Transient int64 // the bodies of transient messages or, with Options.InMemory, of all
 	IDs       int64 // IDs for Queue.Dedup and Queue.Inbox, outcomes for Queue.Status, and flows with their done steps
 	Pending   int64 // unconfirmed publishes
-	Cached    int64 // recent records of the local log
+	Cached    int64 // recent records of the local log, and the indexes by ID of Broker.Job
 	ReadAhead int64 // read-ahead buffers of the local log
 	Full      bool  // backpressure: all publishers, or those of a queue beyond its share, block until usage falls
 	Waiters   int   // publishes that are blocked by the memory limit or Options.MaxPending, with nothing stored yet

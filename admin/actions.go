@@ -197,7 +197,7 @@ func (s *server) changeInOnePass(r *request, f *filter, limit int, change bulkCh
 			failed = cmp.Or(failed, err)
 		}
 	}
-	for m, err := range s.b.Browse(ctx, r.name, bourse.BrowseOptions{States: f.states, Since: f.since}) {
+	for m, err := range s.b.Browse(f.narrow(ctx), r.name, bourse.BrowseOptions{States: f.states, Since: f.since}) {
 		if m == nil {
 			failed = cmp.Or(failed, err)
 			break
@@ -260,7 +260,7 @@ func (s *server) replayMatching(r *request) (any, error) {
 			chosen++
 			return room > 0 // Replay takes a Limit of 0 for no limit.
 		}
-		done, err := s.b.Replay(r.Context(), r.name, opts)
+		done, err := s.b.Replay(f.narrow(r.Context()), r.name, opts)
 		pass := replayedToJSON(done)
 		repeated := min(unreadable, max(0, pass.Matched-chosen))
 		unreadable = max(unreadable, pass.Matched-chosen)

@@ -144,7 +144,7 @@ func (s *server) scan(
 	opts.Since = f.since
 	j, room, read := scanJSON{Now: apijson.Time(f.now), Mark: markToJSON(f.until)}, true, 0
 	var last bourse.Locator
-	for m, err := range s.b.Browse(ctx, r.name, opts) {
+	for m, err := range s.b.Browse(f.narrow(ctx), r.name, opts) {
 		if m == nil {
 			return j, err
 		}

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"fmt"
 	"math"
 	"regexp"
@@ -12,6 +13,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/apijson"
+	"github.com/boursemq/bourse/internal/backend"
 )
 
 // filterParams are the query parameters that select messages, both for browsing and for actions.
@@ -21,6 +23,7 @@ const filterParams = "state waiting id kind header text min_age_ms max_age_ms ro
 type filter struct {
 	states       []bourse.State
 	since, until bourse.Mark
+	ids          []string
 	now          time.Time
 	// selected holds the selected messages that an action has not visited yet. It is nil if the action has no selections.
 	selected      *selection
@@ -129,6 +132,7 @@ func (f *filter) add(param string, values []string) (err error) {
 		}
 		testMetadata(func(m *bourse.Browsed) bool { return slices.Contains(values, waitOf(m)) })
 	case "id":
+		f.ids = values
 		ids := make(map[string]bool, len(values))
 		for _, id := range values {
 			ids[id] = true
@@ -179,6 +183,14 @@ func (f *filter) add(param string, values []string) (err error) {
 		f.until, err = parseMark(param, value)
 	}
 	return err
+}
+
+// narrow returns the context for a Browse or a Replay that need not read the messages which f excludes by their ID or its selection.
+func (f *filter) narrow(ctx context.Context) context.Context {
+	if f.selected != nil && f.selected.size() <= backend.MaxWanted {
+		return backend.WithWanted(ctx, backend.Wanted{Numbers: f.selected.numbers()})
+	}
+	return backend.WithWanted(ctx, backend.Wanted{IDs: f.ids})
 }
 
 // matches reports whether m passes. A message that cannot be read passes no test of its content.

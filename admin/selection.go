@@ -77,6 +77,16 @@ func (s *selection) locators(queue string, word selectionWord) (all []bourse.Loc
 	return all
 }
 
+// numbers returns the sequence numbers of the messages, in all shards.
+func (s *selection) numbers() (all []uint64) {
+	for word, rest := range s.words {
+		for ; rest != 0; rest &= rest - 1 {
+			all = append(all, word.index*64+uint64(bits.TrailingZeros64(rest)))
+		}
+	}
+	return all
+}
+
 // take removes m, and reports whether it was in the set.
 func (s *selection) take(m *bourse.Browsed) bool {
 	if !s.has(m) {

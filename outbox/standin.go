@@ -77,9 +77,10 @@ func (b *Box) hasMarker(state string) clause {
 }
 
 // notInQueue returns the condition that the entry of lastOfHistory is not the row of a job in the queue of d. A relay that has lost the
-// broker's answer publishes its row again, and takes it for dropped when it meets itself. This scans the queue, which is rare.
+// broker's answer publishes its row again, and takes it for dropped when it meets itself.
 func (b *Box) notInQueue(ctx context.Context, d *bourse.Delivery) clause {
 	var keys [][]byte
+	ctx = backend.WithWanted(ctx, backend.Wanted{IDs: []string{d.ID}})
 	for m, err := range b.broker.Browse(ctx, d.Queue, bourse.BrowseOptions{}) {
 		if err == nil && m.ID == d.ID { // after an error the job stands in, since an extra run is better than a lost one
 			keys = append(keys, keyOf(d.Queue, &m.Message))

@@ -3,6 +3,7 @@
 //
 //   - gate.go: the limit on unconfirmed publishes, and the queue of waiting publishers
 //   - memory.go: the memory limit
+//   - caches.go: memory that is given up when anything else needs it
 //   - handlers.go: the reserve for the publishes of handlers
 //   - handlerwaits.go: the waits of handlers at full queues, which must not form a cycle
 //   - stall.go: what happens when memory stays full

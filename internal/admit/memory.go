@@ -31,6 +31,10 @@ type memoryLimit struct {
 	bodies   atomic.Int64 // held by logs in memory
 	full     atomic.Bool  // usage has reached high, and is not below low yet
 
+	caches  cacheSet     // unused in a pool
+	cached  atomic.Int64 // the caches of this broker, also in a pool
+	history atomic.Int64 // see model.MemoryUsage
+
 	allowance allowance
 
 	pool   atomic.Pointer[Pool] // nil unless the limit is shared with other brokers
@@ -72,7 +76,8 @@ func (m *memoryLimit) used() int64 { return m.messages.Load() + m.bodies.Load() 
 // certainlyAdmits reports whether admits would certainly return true for this load or a smaller one. It changes nothing.
 func (m *memoryLimit) certainlyAdmits(count, bytes int64) bool {
 	_, high, _ := m.bounds()
-	return !m.full.Load() && m.used()+bytes+count*pendingBytes <= high
+	room := high - m.used() - bytes - count*pendingBytes
+	return !m.full.Load() && room >= 0 && !m.cachesExceed(room)
 }
 
 // admits reports whether there is room for count publishes whose bodies have that many bytes. These are all publishes under way, including
@@ -84,6 +89,7 @@ func (m *memoryLimit) admits(count, bytes, n int64) bool {
 	}
 	total := waiting + m.remembered() + bytes + count*pendingBytes
 	_, high, low := m.bounds()
+	m.fitCaches(high - total)
 	if m.full.Load() {
 		if total-n-pendingBytes > low {
 			return false
@@ -132,6 +138,9 @@ func (g *Gate) AddUsage(change model.MemoryUsage) {
 	if change.Outcomes != 0 {
 		g.memory.outcomes.Add(change.Outcomes)
 	}
+	if change.History != 0 {
+		g.memory.history.Add(change.History)
+	}
 	g.reportToPool()
 	g.checkOverfull()
 	if change.Messages < 0 || change.Count < 0 || change.IDs < 0 || change.Done > change.IDs {
@@ -165,7 +174,7 @@ func (g *Gate) Usage() backend.MemoryStats {
 	return backend.MemoryStats{
 		Limit: limit, Waiting: m.messages.Load(), Transient: m.bodies.Load(), IDs: m.ids.Load(),
 		Pending: pending.bytes() + pendingBytes*pending.Count(), Waiters: g.waiting(), DoneSteps: m.done.Load(),
-		Full: m.full.Load() || g.shares.exceeded.Load(),
+		Full: m.full.Load() || g.shares.exceeded.Load(), Cached: m.cached.Load(),
 	}
 }
 

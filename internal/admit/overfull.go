@@ -52,10 +52,12 @@ func (g *Gate) Overfull() []model.QueueID {
 func (g *Gate) checkOverfull() bool {
 	m, was := &g.memory, g.overfull.here.Load()
 	_, bound, low := m.bounds()
+	used := m.used()
+	m.fitCaches(bound - used) // a node also stores messages that it has not admitted
 	if was {
 		bound = low
 	}
-	is := m.used() > bound
+	is := used > bound
 	exhausted := is && !m.admitsHandler(0, 0, true)
 	if is != was || exhausted != g.overfull.exhausted.Load() {
 		g.overfull.here.Store(is)

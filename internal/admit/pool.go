@@ -9,7 +9,7 @@ import (
 // Pool is one memory limit for several brokers of a process. Each broker may use what the others leave. Their unconfirmed publishes count
 // only against their own broker, which has other limits for them.
 type Pool struct {
-	bounds memoryLimit  // only its fixed fields are used
+	bounds memoryLimit  // only its fixed fields and its caches are used
 	used   atomic.Int64 // the sum of memoryLimit.pooled
 
 	mu    sync.Mutex // serializes the changes of used and of gates; leaf lock
@@ -30,6 +30,7 @@ func (p *Pool) Join(g *Gate) (leave func()) {
 	p.gates.Store(new(append(slices.Clone(*p.gates.Load()), g)))
 	g.memory.pool.Store(p)
 	p.mu.Unlock()
+	g.memory.caches.evictAll() // the pool does not know them
 	g.reportToPool()
 	g.admitWaiters()
 	return func() {

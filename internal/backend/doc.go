@@ -28,6 +28,7 @@
 //   - localview.go: queries that must answer without a quorum
 //   - within.go: waiting with a context for a call that takes none; saying why a wait has ended
 //   - query.go, stats.go: browsing and status; statistics and health
+//   - wanted.go: telling a Browse which messages its caller looks for
 //   - deadletterqueues.go: which queues receive dead letters
 //   - parkedaccess.go, parkedview.go: who may have a parked message; queries and changes that leave out the others
 //   - groupstats.go, groupcontrol.go: the statistics of message groups; their pauses and limits

@@ -56,13 +56,32 @@ func (v *parkedView) keepVisible(ctx context.Context, all []Browsed) (_ []Browse
 }
 
 func (v *parkedView) Browse(ctx context.Context, r BrowseRequest, page []Browsed) ([]Browsed, Cursor, error) {
-	before := len(page)
-	page, next, err := v.Backend.Browse(ctx, r, page)
 	if r.Queue != model.ParkingQueue {
-		return page, next, err
+		return v.Backend.Browse(ctx, r, page)
 	}
-	visible, failure := v.keepVisible(ctx, page[before:])
-	return page[:before+len(visible)], next, cmp.Or(err, failure)
+	for {
+		all, next, err := v.Backend.Browse(ctx, r, page)
+		visible, failure := v.keepVisible(ctx, all[len(page):])
+		all = all[:len(page)+len(visible)]
+		if err := cmp.Or(err, failure); err != nil || !r.Wanted.Narrows() {
+			return all, next, err
+		}
+		// Any other end of the page would tell whether a hidden message is among the wanted ones.
+		if len(visible) > 0 {
+			return all, cursorAt(next, visible[len(visible)-1].Position), nil
+		}
+		if next.Done {
+			return all, Cursor{Done: true}, nil
+		}
+		r.Cursor = next
+	}
+}
+
+// cursorAt returns the cursor of a page, as if the page had ended with its message at p.
+func cursorAt(next Cursor, p model.Position) Cursor {
+	next.After = p
+	next.Done = false
+	return next
 }
 
 func (v *parkedView) Peek(ctx context.Context, l Locator) (Browsed, error) {
@@ -165,7 +184,8 @@ func (v *parkedView) cancelAll(ctx context.Context, page []Browsed) (cancelled i
 }
 
 // SearchJobs applies the conditions on the content of parked jobs itself. If the backend applied them, its figures, and the places where
-// its pages end, would tell whether a hidden job matches.
+// its pages end, would tell whether a hidden job matches. The backend needs an ID for its index, though. Such a search therefore reports no
+// work, and its page ends only with a visible job or with the queue.
 func (v *parkedView) SearchJobs(ctx context.Context, s JobSearch) (found FoundJobs, _ error) {
 	if s.Queue != model.ParkingQueue {
 		return v.Backend.SearchJobs(ctx, s)
@@ -177,13 +197,19 @@ func (v *parkedView) SearchJobs(ctx context.Context, s JobSearch) (found FoundJo
 	wide.Filter = JobFilter{States: s.Filter.States, Seq: s.Filter.Seq, Since: s.Filter.Since, Until: s.Filter.Until}
 	wide.Limit = MaxJobsLimit
 	wide.Count = false
+	byID := s.Filter.ID != "" && s.Filter.Seq == 0 && s.Finished == 0 && s.Scan > 0
+	if byID {
+		wide.Filter.ID = s.Filter.ID
+	}
 	for bytes := 0; ; {
 		page, err := v.Backend.SearchJobs(ctx, wide)
 		if err != nil {
 			return FoundJobs{}, err
 		}
 		found.Cursor = page.Cursor
-		found.Scanned += page.Scanned
+		if !byID {
+			found.Scanned += page.Scanned
+		}
 		found.Unreadable += page.Unreadable
 		for i := range page.Jobs {
 			j := &page.Jobs[i]
@@ -197,11 +223,13 @@ func (v *parkedView) SearchJobs(ctx context.Context, s JobSearch) (found FoundJo
 				found.Jobs = append(found.Jobs, *j)
 				bytes += j.Bytes()
 			}
-			if len(found.Jobs) == s.Limit && i < len(page.Jobs)-1 {
-				found.Cursor.After = j.Position
-				found.Cursor.Done = false
+			if len(found.Jobs) == s.Limit && (byID || i < len(page.Jobs)-1) || byID && bytes >= PageBytes {
+				found.Cursor = cursorAt(found.Cursor, j.Position)
 				return found, nil
 			}
+		}
+		if byID && found.Cursor.Done {
+			found.Cursor = Cursor{Done: true}
 		}
 		if found.Cursor.Done || s.Finished != 0 || found.Scanned >= s.Scan || len(found.Jobs) == s.Limit || bytes >= PageBytes {
 			return found, nil

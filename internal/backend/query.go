@@ -73,6 +73,7 @@ type BrowseRequest struct {
 	States uint8 // a bit for each model.State
 	Since  Mark  // leaves out the messages that it covers
 	Limit  int   // of this page; 0: none
+	Wanted Wanted
 	Cursor Cursor
 }
 

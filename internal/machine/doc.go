@@ -62,9 +62,9 @@
 // An unacked message has a slot in the ledger. The consumer sends the slot back with its ack, nack or reject, so no search is needed.
 // Slots, and the order in which free slots are reused, are part of the snapshot.
 //
-// A message's id is stored only in its log record, so a lookup by id reads the whole queue unless the queue has an index (jobstatus.go). A
-// caller that has already seen a message identifies it by queue, number and last known position, and the machine looks there first
-// (browse.go).
+// A message's id is stored only in its log record, so a lookup by id needs an index: that of Queue.Status (jobstatus.go), or one that the
+// replica builds from the log (bynumber.go). A caller that has already seen a message identifies it by queue, number and last known
+// position, and the machine looks there first (browse.go).
 //
 // Browse also uses such a position as its cursor. A copy-on-write view of the queue would share every block, and make each later change
 // of a message copy one. A position stays valid after its message is gone, because every order that Browse walks is total.
@@ -151,7 +151,7 @@
 //   - maxlength.go, evict.go, bodysizes.go, ratelimit.go: limits of length, rate and concurrency; pauses
 //   - messagegroups.go, duplicates.go, jobstatus.go: where a queue calls groups, dedup and status
 //   - disabledsettings.go: what Dedup, Inbox and Status keep after they are disabled
-//   - browse.go, editmessage.go, purge.go: finding, changing and removing messages
+//   - browse.go, bynumber.go, editmessage.go, purge.go: finding, changing and removing messages
 //   - queuestats.go, problems.go: monitoring
 //   - values.go, jobhistory.go, recordsnapshot.go: values that stay in the log; attempts and finished jobs
 //   - redactor.go: removing erased jobs from the commands that they share with others

@@ -69,6 +69,16 @@ func (r *Reader) Read(in *Slab, ref logapi.Ref, part uint8, size uint32, m *mode
 	return fill(m, cmd, &env)
 }
 
+// ReadID returns the ID of the message that Read would return. It rewinds scratch, which may be nil, and does not decompress the body.
+func (r *Reader) ReadID(scratch *Slab, ref logapi.Ref, part uint8, size uint32) (string, error) {
+	if scratch != nil {
+		scratch.Rewind()
+	}
+	var env model.Envelope
+	_, err := r.readEnvelope(&env, scratch, ref, part, size)
+	return env.IDText(), err
+}
+
 // AppendStored appends the command at ref, or a part of it, for ReadStored in another process.
 func (r *Reader) AppendStored(dst []byte, ref logapi.Ref, part uint8) ([]byte, error) {
 	all, err := r.Log.Read(ref, 0, dst)

@@ -18,6 +18,7 @@ type Browser struct {
 	core
 	bodies *bodyReader
 	fsync  *Fsync
+	ids    *idIndexes
 }
 
 func browserOf(r *Replica) *Browser { return &r.Browser }
@@ -69,14 +70,18 @@ func (b *Browser) readPage(
 	ctx context.Context, req *backend.BrowseRequest, page []backend.Browsed,
 ) ([]backend.Browsed, backend.Cursor, error) {
 	cur, before := req.Cursor, len(page)
-	items := make([]model.Item, 0, model.BrowsePage)
+	wanted, err := b.ids.find(ctx, &cur, req.Wanted, backend.MaxJobScan)
+	if err != nil {
+		return page, req.Cursor, err
+	}
+	var items []model.Item
 	var since uint64
 	var offset model.Instant
 	if !b.state.InQueue(cur.QueueID, func(q *machine.Queue) {
 		cur.End = cmp.Or(cur.End, q.NextSeq)
 		since = req.Since.Last(cur.QueueID, cur.End)
 		offset = b.state.MachineLocked().Offset
-		items, cur.After = q.Browse(cur.After.SkipTo(since), req.States, model.BrowsePage, items)
+		items, cur.After = wanted.browse(q, cur.After.SkipTo(since), req.States)
 	}) {
 		return page, cur, engine.ErrQueueGone
 	}

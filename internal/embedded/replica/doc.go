@@ -54,6 +54,7 @@
 //
 //   - queues.go: the lifetime, revision, next message and overdue work of a queue
 //   - browse.go, arrivals.go: reading messages without consuming them; the newest messages of a queue
+//   - lookup.go, idindex.go: finding messages by ID, and when a queue has an index for that; one such index
 //   - bodies.go: reading large bodies within the memory budgets; fetching bodies from a host
 //   - journals.go: reading the journal of a durable job, once it is durable
 //   - values.go, jobsearch.go: reading values that stay in the log; one page of a search for jobs

@@ -76,8 +76,17 @@ type liveJob struct {
 func (s *jobScan) scanMessages(ctx context.Context) error {
 	cur := &s.found.Cursor
 	*cur = s.Cursor
+	var wanted lookup
+	if s.Filter.ID != "" && s.Filter.Seq == 0 {
+		var err error
+		wanted, err = s.browser.ids.find(ctx, cur, backend.Wanted{IDs: []string{s.Filter.ID}}, s.Scan)
+		if err != nil {
+			return err
+		}
+		s.found.Scanned += wanted.work
+	}
 	for cur.After.State <= model.StateDying && !s.isFull(ctx) {
-		page, next, err := s.nextMessages(cur)
+		page, next, err := s.nextMessages(cur, &wanted)
 		if err != nil {
 			return err
 		}
@@ -95,13 +104,13 @@ func (s *jobScan) scanMessages(ctx context.Context) error {
 	return nil
 }
 
-func (s *jobScan) nextMessages(cur *backend.Cursor) (page []liveJob, next model.Position, _ error) {
+func (s *jobScan) nextMessages(cur *backend.Cursor, wanted *lookup) (page []liveJob, next model.Position, _ error) {
 	err := s.look(cur.QueueID, func(q *machine.Queue, now model.Instant) {
 		cur.End = cmp.Or(cur.End, q.NextSeq)
 		var items []model.Item
 		next = model.FirstPosition(model.StateDying + 1)
 		if s.Filter.Seq == 0 {
-			items, next = q.Browse(cur.After, s.messageStates(), model.BrowsePage, nil)
+			items, next = wanted.browse(q, cur.After, s.messageStates())
 		} else if p, _, ok := q.Locate(model.Position{Seq: s.Filter.Seq}); ok {
 			items = append(items, q.ItemAt(p))
 		}
@@ -295,9 +304,11 @@ func (s *jobScan) examineFinished(f *history.Job, p backend.JobPosition) {
 	s.offer(&j, f.Pins)
 }
 
-// read reads the message of j, and counts a large one as the work of several.
+// bytesOfOneJob makes reading a large message count as the work of several.
+const bytesOfOneJob = 4 << 10
+
+// read reads the message of j.
 func (s *jobScan) read(j *backend.Job, e *model.Entry) bool {
-	const bytesOfOneJob = 4 << 10
 	s.found.Scanned += int(e.Size / bytesOfOneJob)
 	var err error
 	j.Deaths, err = s.browser.log.ReadMessage(nil, e.Ref, e.Part, e.Size, &j.Message)

@@ -52,6 +52,7 @@ type Replica struct {
 	// The parts that only the replica uses.
 	feeds    *consumer.Feeds
 	bodies   bodyReader
+	ids      idIndexes
 	timer    timer
 	memory   memoryAccount
 	problems problemWatch
@@ -152,7 +153,8 @@ func assemble(env *Env, m *machine.Machine, log *commandlog.Log, base *Replica) 
 	r.Queues = Queues{core: c, leader: &r.Leader, isGroup: r.IsGroup}
 	r.Metadata = Metadata{state: state}
 	r.bodies = bodyReader{core: c}
-	r.Browser = Browser{core: c, bodies: &r.bodies, fsync: &r.Fsync}
+	r.ids = idIndexes{core: c}
+	r.Browser = Browser{core: c, bodies: &r.bodies, fsync: &r.Fsync, ids: &r.ids}
 	r.Arrivals = Arrivals{core: c, bodies: &r.bodies, browser: &r.Browser}
 	r.Jobs = Jobs{core: c, leader: &r.Leader, fsync: &r.Fsync}
 	r.Flows = Flows{core: c, leader: &r.Leader}
@@ -221,6 +223,7 @@ func (r *Replica) BeginClose(why error) {
 	r.Consumers.Close(why)
 	r.env.Mode.Leave(r)
 	r.Backups.releaseAll()
+	r.ids.close()
 }
 
 // EndClose is the second half of Close: it closes the log.

@@ -76,7 +76,7 @@ func (m *singleProcess) AddStats(stats *backend.Stats, _ model.Instant) {
 	if uploader := m.engine.Offsite(); uploader != nil {
 		stats.Offsite = uploader.Stats()
 	}
-	stats.Memory.Cached = store.Cached
+	stats.Memory.Cached += store.Cached
 	stats.Memory.ReadAhead = store.Ahead
 }
 

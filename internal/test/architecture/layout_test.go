@@ -52,7 +52,7 @@ var layout = map[string]struct {
 		"engine", "internal/admit", "internal/backend", "internal/chans", "internal/clock", "internal/codec", "internal/errtext",
 		"internal/invariant", "internal/localengine", "internal/machine", "internal/meter", "internal/model", "internal/outbound",
 		"internal/payload", "internal/topology", "internal/wire", "internal/embedded/brokerenv", "internal/embedded/commandlog",
-		"internal/machine/history", "storage",
+		"internal/machine/history", "internal/btree", "storage",
 		"internal/embedded/consumer", "internal/embedded/replicastate", "internal/logapi",
 	}},
 	"internal/embedded/consumer": {tests: append([]string{"internal/clock"}, testModules...), imports: []string{

@@ -202,6 +202,10 @@ var cases = []func(*callers){
 	backoffFreesGroup,
 	invalidLimits,
 
+	// lookups.go
+	lookupsInAQueue,
+	lookupsInShards,
+
 	// many.go
 	batchHandlerOutcomePerJob,
 	batchHandlerRunsFlowSteps,

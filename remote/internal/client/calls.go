@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"io"
 
 	"github.com/boursemq/bourse/engine"
@@ -180,6 +181,10 @@ func (c *Client) FindInbox(ctx context.Context, queue string) (model.QueueID, in
 func (c *Client) Browse(ctx context.Context, r backend.BrowseRequest, page []backend.Browsed) ([]backend.Browsed, backend.Cursor, error) {
 	from := takeOrigin(&r.Cursor.Origin)
 	got, origin, err := locate(ctx, c, protocol.Browse, r, from)
+	if errors.Is(err, protocol.ErrUnsupported) && r.Wanted.Narrows() { // a server of an earlier release refuses the field
+		r.Wanted = backend.Wanted{}
+		got, origin, err = locate(ctx, c, protocol.Browse, r, from)
+	}
 	setOrigin(got.Messages, origin)
 	got.Next.Origin = origin
 	return append(page, got.Messages...), got.Next, err
