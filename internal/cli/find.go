@@ -14,7 +14,7 @@ var findCommand = Command{
 		{Name: "queue", Arg: "NAME", Default: "", Usage: "search only this queue; default: all queues"},
 		{Name: "limit", Arg: "N", Default: 50, Usage: "at most N messages; 0: all; default 50, and all with -json"},
 	}, filterFlags),
-	More:   "There is no index, so the command scans the messages. The exit status is 2 if none is found.\n" + "\n" + filterNotes,
+	More:   "Without an ID the command scans the messages. The exit status is 2 if none is found.\n" + "\n" + filterNotes,
 	target: targetAPI,
 	run:    find,
 }

@@ -59,7 +59,7 @@ var jobsCommand = Command{
 		{Name: "limit", Arg: "N", Default: 50, Usage: "at most N jobs; 0: all; default 50, and all with -json"},
 	}, jobFilterFlags, jobActionFlags),
 	More: `The jobs in queues come first, and then the finished ones, newest first. Attempts and finished jobs need Queue.History.
-There is no index, so the command reads the jobs. With -json each job is one line, with its whole body and result.
+Without an ID the command reads all jobs. With -json each job is one line, with its whole body and result.
 
 With an ID it shows that job in full: attempts, errors, stacks, timeline, arguments and result. Of several jobs with
 the ID it prefers one that is still to run, and otherwise the latest. With an ID and a filter it lists all that match.

@@ -89,8 +89,8 @@ var abortCommand = Command{
 	Args:  "[FILTER|-all] [options] DIR QUEUE [ID]",
 	Does:  "permanently deletes jobs, and stops their handlers",
 	Flags: slices.Concat(flowWarningFlags, actionFlags),
-	More: `Like cancel, but a handler that is running the job is stopped. With ID the command removes one job, and finds it
-without a scan if the queue has Queue.Status. If no job in QUEUE has the ID, it removes the dead letter of that job.
+	More: `Like cancel, but a handler that is running the job is stopped. With ID the command removes one job.
+If no job in QUEUE has the ID, it removes the dead letter of that job.
 ` + "\n" + actionNotes,
 	target: targetAPI,
 	run:    abort,

@@ -18,7 +18,7 @@ var rescheduleCommand = Command{
 		{Name: "delay", Arg: "TIME", Default: time.Duration(0), Usage: "run it this long from now, such as 90s or 7d; 0: at once"},
 		{Name: "to", Arg: "DATE", Default: "", Usage: "run it then, such as 2030-01-31T09:00:00+01:00; the zone is required"},
 	},
-	More:   "The job may be ready, delayed or waiting for a retry. It is found without a scan if the queue has Queue.Status.\n",
+	More:   "The job may be ready, delayed or waiting for a retry.\n",
 	target: targetAPI,
 	run:    reschedule,
 }

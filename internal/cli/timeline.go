@@ -76,8 +76,8 @@ func (c *call) printTimeline(journal []journalEntry) error {
 	return t.flush()
 }
 
-// journalOfDeadLetter returns the journal of a job that has died in a queue. It has left that queue with the message. Dead letters have no
-// index, so the search is a single request with its scan limit. The status is worth showing without a journal, so a failure is only a note.
+// journalOfDeadLetter returns the journal of a job that has died in a queue. It has left that queue with the message. The search is a
+// single request. The status is worth showing without a journal, so a failure is only a note.
 func (c *call) journalOfDeadLetter(api *apiClient, queue string, j *job) []journalEntry {
 	where := j.Where[0]
 	var page struct {

@@ -171,7 +171,7 @@ export function jobList(view, params, signal) {
     const failed = ({ failure }) =>
       failure && h("p.banner.error", { role: "alert" }, text(failure.message), h("button", { onclick: searchAgain }, "Search again"));
     if (page.failure) return failed(page);
-    if (!page.result) return empty("Searching…", "There is no index, so a search reads the jobs.");
+    if (!page.result) return empty("Searching…", "Only the ID has an index, so other searches read the jobs.");
     const { jobs, next, unreadable, unavailable } = page.result;
     ticks.show(jobs);
     return [
