@@ -21,14 +21,16 @@ var layout = map[string]struct {
 			"internal/outbound", "internal/jobs/orphan", "internal/jobs/collect", "internal/jobhealth", "internal/diskhealth", "internal/offsite",
 			// These only serve to open a backend; see checkBackend.
 			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair", "internal/offline/backupfile",
-			"internal/logapi",
+			"internal/logapi", "internal/direct",
 		}},
 	"internal/jobs/pool": {tests: append([]string{".", "storage", "internal/machine"}, testModules...), imports: []string{
 		"engine", "internal/model", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
 		"internal/guard", "internal/meter", "internal/jobs/collect", "internal/logging", "internal/jobhealth", "internal/diskhealth",
 	}},
-	"internal/logapi":     {imports: []string{"engine"}},
-	"internal/direct":     {imports: []string{"internal/logapi", "engine", "internal/model"}},
+	"internal/logapi": {imports: []string{"engine"}},
+	"internal/direct": {imports: []string{
+		"internal/logapi", "engine", "storage", "internal/model", "internal/clock", "internal/diskhealth", "internal/jobhealth",
+	}},
 	"internal/diskhealth": {tests: testModules, imports: []string{"engine", "internal/errtext", "internal/model"}},
 	"internal/jobhealth":  {tests: testModules, imports: []string{"internal/model", "internal/clock", "internal/logging"}},
 	"internal/jobs/collect": {
@@ -40,7 +42,7 @@ var layout = map[string]struct {
 		"engine", "storage", "internal/admit", "internal/backend", "internal/chans", "internal/clock", "internal/cron", "internal/errtext",
 		"internal/guard", "internal/invariant", "internal/localengine", "internal/logging", "internal/machine", "internal/model",
 		"internal/payload", "internal/topology", "internal/embedded/brokerenv", "internal/embedded/commandlog",
-		"internal/embedded/consumer", "internal/embedded/replica", "internal/embedded/replicaset", "internal/logapi",
+		"internal/embedded/consumer", "internal/embedded/replica", "internal/embedded/replicaset", "internal/logapi", "internal/direct",
 	}},
 	"internal/embedded/replicaset": {tests: append([]string{"internal/codec"}, testModules...), imports: []string{
 		"engine", "internal/backend", "internal/chans", "internal/errtext", "internal/invariant", "internal/localengine",
@@ -53,7 +55,7 @@ var layout = map[string]struct {
 		"internal/invariant", "internal/localengine", "internal/machine", "internal/meter", "internal/model", "internal/outbound",
 		"internal/payload", "internal/topology", "internal/wire", "internal/embedded/brokerenv", "internal/embedded/commandlog",
 		"internal/machine/history", "internal/btree", "storage",
-		"internal/embedded/consumer", "internal/embedded/replicastate", "internal/logapi",
+		"internal/embedded/consumer", "internal/embedded/replicastate", "internal/logapi", "internal/direct",
 	}},
 	"internal/embedded/consumer": {tests: append([]string{"internal/clock"}, testModules...), imports: []string{
 		"internal/diskhealth",
@@ -111,7 +113,7 @@ var layout = map[string]struct {
 		"engine", "storage", "internal/model", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant",
 		"internal/logging",
 		"internal/backend", "internal/chans", "internal/clock", "internal/admit", "internal/diskhealth", "internal/offsite/logcopy",
-		"internal/offsite", "internal/logapi",
+		"internal/offsite", "internal/logapi", "internal/direct",
 	}},
 	"internal/offsite": {tests: testModules, imports: []string{
 		"engine", "storage", "internal/backend", "internal/chans", "internal/clock", "internal/errtext", "internal/guard",
@@ -302,7 +304,7 @@ var layout = map[string]struct {
 	"examples/outbox":    {imports: []string{".", "outbox", "*"}}, // a module of its own: it needs a database
 	"replicate/examples": {below: true, imports: []string{".", "engine", "admin", "remote", "replicate"}},
 	"replicate/cmd": {below: true, tests: []string{"engine", "remote"}, imports: []string{
-		".", "internal/cli", "internal/diskhealth", "replicate",
+		".", "internal/cli", "internal/direct", "replicate",
 	}},
 	// A module of its own: it needs the clients of the peers that we compare with.
 	"bench/peers": {below: true, imports: []string{".", "outbox", "remote", "amqp", "replicate", "bench", "*"}},
