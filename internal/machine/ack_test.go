@@ -29,7 +29,7 @@ func TestUnsentReleaseUndoesTheDelivery(t *testing.T) {
 	}
 }
 
-// The replicas of an earlier release apply the release of an interrupted job as any other, and must be able to read the snapshot.
+// Under old rules the release of an interrupted job is like any other, and leaves the layout of the snapshot alone.
 func TestInterruptionIsRecordedOnlyIfAllReplicasDo(t *testing.T) {
 	for _, c := range []struct {
 		shared   bool

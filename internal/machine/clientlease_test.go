@@ -108,7 +108,7 @@ func TestRestartsDoNotKeepAnUnclaimedConsumerForEver(t *testing.T) {
 	}
 	s.restartAfter(6 * time.Second)
 	require.Equal(t, []int{1, 1}, []int{s.q.Stats().Ready, int(s.q.Count.Failed)})
-	require.False(t, s.m.hasSectionFrom(firstDurableSection), "earlier releases can read the snapshot again")
+	require.False(t, s.m.hasSectionFrom(firstDurableSection), "the section is gone")
 }
 
 func TestAPowerCutRepeatsNoEpochThatALeaseHasEnded(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// Goal: a log of an earlier release replays as it ran, although its queue went with a dead letter that was due.
+// Goal: a log under old rules replays as it ran, although its queue went with a dead letter that was due.
 func TestExpiryByEarlierRules(t *testing.T) {
 	for rules, stays := range map[Rules]bool{RulesAMQP: false, RulesTimers: true} {
 		s := newSingle(t, model.Settings{TTL: 4 * time.Second, Expires: 14 * time.Second, DeadLetter: model.DeadLetter{RoutingKey: "work"}})

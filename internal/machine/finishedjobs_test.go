@@ -196,7 +196,7 @@ func TestJobStateInADamagedSnapshot(t *testing.T) {
 	}
 }
 
-// What an earlier release can read depends on the layout, so that must return to the old one when the last use has ended.
+// A snapshot has the lowest layout that holds its state, so the layout returns to the old one when the last use has ended.
 func TestJobStateNeedsTheNewLayout(t *testing.T) {
 	for _, def := range []model.Settings{
 		{Concurrency: 1}, {GroupRate: model.Rate{Deliveries: 1}}, {BackoffFreesGroup: true}, {Dedup: model.Dedup{UntilStarted: true}},

@@ -158,7 +158,7 @@ func TestAFlowOfAnEarlierReleaseIsNotRetried(t *testing.T) {
 	require.True(t, w.replay(func(*model.Message) {}))
 	require.Equal(t, []string{"f/a", "f/b"}, w.ackAll(""))
 	w.requireForgotten()
-	require.False(t, w.groups[0].m.hasSectionFrom(firstDurableSection), "an earlier release can read the state again")
+	require.False(t, w.groups[0].m.hasSectionFrom(firstDurableSection), "the section is gone")
 }
 
 // Thousands of steps die, and are retried or lose their dead letters in one long purge. Each command does a bounded part of that.

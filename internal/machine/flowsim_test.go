@@ -80,7 +80,7 @@ func simulateFlows(t *testing.T, seed uint64, seen map[model.FlowState]int) {
 		{Name: "discards", MaxRetries: model.NoLimit, DeadLetter: model.DeadLetter{Discard: true}},
 	}}
 	s.flowWorld = newFlowWorld(t, s.queues...)
-	if seed%3 == 0 { // flows of earlier releases, which meet the latest rules after an import
+	if seed%3 == 0 { // flows under old rules, which meet the latest rules after an import
 		s.apply(s.groups[0], RulesLookahead.AppendTo(nil, 0))
 	}
 	// so that a purge sets messages aside

@@ -81,7 +81,7 @@ func TestDoneStepsAreBounded(t *testing.T) {
 	require.Equal(t, []any{model.FlowDone, jobs}, []any{w.flow("0").State, w.flow("0").Counts[model.StepDone]})
 	w.check()
 	w.requireForgotten()
-	require.False(t, w.groups[0].m.hasCheckedFlows(), "earlier releases can read the snapshot again")
+	require.False(t, w.groups[0].m.hasCheckedFlows(), "no checked flow is left")
 }
 
 // With a limit of one byte every done step is forgotten at once, and the graph still runs in order.

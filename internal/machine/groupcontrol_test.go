@@ -163,13 +163,13 @@ func TestFormatOfGroupControls(t *testing.T) {
 	s.pauseGroup("g")
 	paused := s.m.AppendTo(nil)
 	layout := 2 + len(wire.AppendVarint(nil, int64(s.now))) + 1 // behind the version, the role, the time and the session
-	require.Equal(t, byte(controlsLayout), paused[layout], "an earlier release must refuse it, and not find it corrupt")
+	require.Equal(t, byte(controlsLayout), paused[layout])
 	require.Equal(t, "0a"+"01"+"0167"+"01"+"00"+"000000"+"00", hex.EncodeToString(paused[len(paused)-10:]))
 	paused[layout] = byte(durableLayout)
 	_, err := DecodeMachine(paused, func(logapi.Ref) {})
 	require.Error(t, err)
 	s.resumeGroup("g")
-	require.Equal(t, plain, s.m.AppendTo(nil), "nothing is left that an earlier release cannot read")
+	require.Equal(t, plain, s.m.AppendTo(nil), "nothing is left of the controls")
 
 	for _, wrong := range []model.GroupChange{
 		{Action: model.GroupPause}, {Group: "g"}, {Group: "g", Action: model.GroupSetLimits, Limits: model.GroupLimits{Concurrency: -2}},

@@ -334,7 +334,7 @@ func TestMachineStatusPlace(t *testing.T) {
 	}
 }
 
-// An earlier release must not take a snapshot with settings that it does not know for a corrupt one, and must read all others.
+// Only a snapshot with these settings has their layout.
 func TestSnapshotVersionOfStatus(t *testing.T) {
 	require.Equal(t, byte(snapshotVersion), newSingle(t, model.Settings{}).m.AppendTo(nil)[0])
 	s := tracking(t, model.Settings{})

@@ -114,7 +114,7 @@ func TestRepairKeepsAContinueBehindAGap(t *testing.T) {
 			_, old := opened.Journal.Find("old")
 			_, found := opened.Journal.Find("new")
 			require.Equal(t, []any{model.JobRef{Ref: job, Origin: 8}, false, true}, []any{opened.Job, old, found})
-			require.Equal(t, before == "absent", s.m.maySwitchTo(RulesTenants), "an earlier release cannot read the journal")
+			require.Equal(t, before == "absent", s.m.maySwitchTo(RulesTenants), "old rules cannot hold the journal")
 		})
 	}
 }

@@ -21,7 +21,7 @@ func backingOff(t *testing.T, rules Rules) *single {
 	return s
 }
 
-// A backoff that an earlier release has begun ends with its TTL once the rules allow it, and the queue asks for that tick.
+// A backoff from under old rules ends with its TTL once the rules allow it, and the queue asks for that tick.
 func TestABackoffOutlastsItsTTLOnlyUnderEarlierRules(t *testing.T) {
 	s := backingOff(t, RulesResilience)
 	s.after(2 * time.Minute)

@@ -201,7 +201,7 @@ func TestMachineCorrectionEndsBesideUpdates(t *testing.T) {
 }
 
 // Lower limits evict in steps if the update says so, also over snapshots and other updates. The same messages go as at once, which is
-// what logs of earlier releases ask for.
+// what old logs ask for.
 func TestMachineEvictsInSteps(t *testing.T) {
 	const low, high, late = stepLimit + 100, 50, 5
 	for name, c := range map[string]struct {
@@ -252,7 +252,7 @@ func TestMachineEvictsInSteps(t *testing.T) {
 				left = append(left, m)
 			}
 			s.apply(AppendPurge(nil, s.now, s.q.Def.ID))
-			require.EqualValues(t, snapshotVersion, s.m.AppendTo(nil)[0], "older releases cannot read it")
+			require.EqualValues(t, snapshotVersion, s.m.AppendTo(nil)[0])
 			return left, most
 		}
 		want, most := run(false)

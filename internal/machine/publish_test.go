@@ -41,7 +41,7 @@ func TestUnmeasuredMessagesCauseNoEviction(t *testing.T) {
 	}
 	require.Equal(t, 120, s.q.Size(), "the newer messages alone exceed the limit")
 	s.apply(RulesFirst.AppendTo(nil, s.now))
-	require.Less(t, s.m.layout(), taggedLayout, "an earlier release can take over again")
+	require.Less(t, s.m.layout(), taggedLayout, "the old layout is back")
 }
 
 // Goal: only the later rules let a duplicate refuse a replay, and a message is not its own duplicate.

@@ -103,7 +103,7 @@ func TestSendersAreForgotten(t *testing.T) {
 	require.Equal(t, []int{1, 1}, []int{publish(3), publish(1)})
 }
 
-// An earlier release would take a stamped message for a corrupt one, so it must refuse the snapshot whatever the rules are.
+// A stamped message raises the layout of the snapshot, whatever the rules are.
 func TestAStampRaisesTheLayoutOfSnapshots(t *testing.T) {
 	s := newStampedQueues()
 	require.Equal(t, plainLayout, s.m.layout())

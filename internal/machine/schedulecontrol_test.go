@@ -10,7 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// Goal: the controls of a schedule are in each snapshot, and only those that a user has chosen keep an earlier release from reading it.
+// Goal: the controls of a schedule are in each snapshot, and only those that a user has chosen need the tagged layout.
 
 func TestScheduleControlsInSnapshots(t *testing.T) {
 	const hour = model.Instant(time.Hour)
