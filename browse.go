@@ -302,8 +302,7 @@ func (b *Broker) Promote(ctx context.Context, l Locator) error {
 // Queue.Status a delayed one first. It does not look in other queues, so a job that has died is ErrNotFound.
 //
 // Errors: ErrNotWaiting if a consumer has the job; ErrPrecondition for a durable job in a Sleep or an Await, and for a dead letter in a
-// queue without consumers; an *InvalidError for the zero time, or one that is more than MaxDelay ahead; ErrDiskFull; ErrOldMember; and
-// those of Cancel.
+// queue without consumers; an *InvalidError for the zero time, or one that is more than MaxDelay ahead; ErrDiskFull; and those of Cancel.
 func (b *Broker) Reschedule(ctx context.Context, queue, id string, at time.Time) error {
 	l, err := b.locate(ctx, queue, id, StateDelayed)
 	if err == nil {
@@ -463,8 +462,6 @@ func (b *Broker) findDeadLetter(ctx context.Context, queue string, filter backen
 		}
 		page, err := s.Find(ctx, after, 1)
 		switch {
-		case errors.Is(err, ErrOldMember): // Job finds nothing there either.
-			return nil, nil
 		case err != nil:
 			return nil, err
 		case len(page.Jobs) > 0 && accept(&page.Jobs[0]):

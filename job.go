@@ -136,7 +136,7 @@ func (b *Broker) Job(ctx context.Context, queue, id string) (JobRecord, error) {
 // Only JobQuery.ID has an index; see Job. One call examines about 250,000 small jobs and returns about 4 MiB at most, and holds up no
 // publisher or consumer. A client needs the right to consume from each queue, also from the dead-letter queue of a dead job.
 //
-// Errors: ErrNotFound for a queue that does not exist, an *InvalidError, ErrOldMember, ErrNoQuorum, ErrClosed or ctx.Err().
+// Errors: ErrNotFound for a queue that does not exist, an *InvalidError, ErrNoQuorum, ErrClosed or ctx.Err().
 func (b *Broker) Jobs(ctx context.Context, q JobQuery) (JobPage, error) {
 	found, err := b.findJobs(ctx, &q)
 	if err != nil {
