@@ -129,7 +129,7 @@ func (m *Machine) Apply(ref logapi.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		out = m.open(lost, out)
 		res.Answer.Code = AnswerNumber + uint64(m.session)
 	case model.CmdLead, model.CmdMember, model.CmdDropSession, model.CmdPrepare, model.CmdPlace, model.CmdTransfer, model.CmdForget,
-		model.CmdSeal, model.CmdRemoveSealed, model.CmdUnseal, model.CmdRevive, model.CmdCutOff:
+		model.CmdSeal, model.CmdRemoveSealed, model.CmdUnseal, model.CmdRevive, model.CmdCutOff, model.CmdNextTransfer:
 		res, out = m.applyShared(ref, cmd, &r, out)
 	case model.CmdPace:
 		step := decodeStep(&r)
@@ -248,7 +248,7 @@ func (m *Machine) Apply(ref logapi.Ref, cmd []byte, out []Effect) (Applied, []Ef
 // applyShared is Apply for the commands that only clusters have. r is behind the header.
 func (m *Machine) applyShared(ref logapi.Ref, cmd []byte, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	//exhaustive:ignore
-	switch model.CommandKind(cmd[0]) {
+	switch kind := model.CommandKind(cmd[0]); kind {
 	case model.CmdLead:
 		out = m.lead(r, out)
 		res.Answer.Code = AnswerNumber + uint64(m.session)
@@ -260,8 +260,8 @@ func (m *Machine) applyShared(ref logapi.Ref, cmd []byte, r *wire.Reader, out []
 		m.prepare(r)
 	case model.CmdPlace:
 		out = m.place(r, out)
-	case model.CmdTransfer:
-		res, out = m.transfer(ref, len(cmd), r, out)
+	case model.CmdTransfer, model.CmdNextTransfer:
+		res, out = m.transfer(kind, ref, len(cmd), r, out)
 	case model.CmdForget:
 		m.receipts.forget(r)
 	case model.CmdSeal:

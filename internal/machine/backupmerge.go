@@ -181,12 +181,12 @@ func (q *Queue) Refs(yield func(logapi.Ref)) {
 	q.RecordRefs(yield)
 }
 
-// TransferIn returns the receipt of a CmdTransfer or a CmdEventBatch. It returns false for any other command.
+// TransferIn returns the receipt of a CmdTransfer, a CmdNextTransfer or a CmdEventBatch. It returns false for any other command.
 func TransferIn(cmd []byte) (model.Receipt, bool) {
 	r := wire.NewReader(cmd[model.CommandHeader:])
-	if model.CommandKind(cmd[0]) == model.CmdEventBatch {
+	if kind := model.CommandKind(cmd[0]); kind == model.CmdEventBatch {
 		r = wire.NewReader(r.Bytes())
-	} else if model.CommandKind(cmd[0]) != model.CmdTransfer {
+	} else if kind != model.CmdTransfer && kind != model.CmdNextTransfer {
 		return model.Receipt{}, false
 	}
 	return model.DecodeReceipt(&r), true

@@ -62,6 +62,7 @@ func (q *Queue) deadLetterOrDrop(e Entry, reason model.DeathReason, note string,
 		}
 		return out
 	}
+	q.rankDeath(e.Seq)
 	trees.Make(&q.dying, newDying)
 	d := dying{Entry: e, at: q.now, reason: reason, note: note}
 	btree.ReplaceOrInsert(q.dying, d)
@@ -88,6 +89,7 @@ func (q *Queue) finishDeadLetter(seq uint64, where wire.Reader, out []Effect) (b
 	}
 	q.dyingBytes -= int64(d.Size)
 	q.forgetCopies(seq)
+	q.forgetRank(seq)
 	q.Count.Moved++
 	if q.delays {
 		q.markUsed()

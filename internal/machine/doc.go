@@ -15,7 +15,7 @@
 //   - deliver.go, priority.go: the next ready message goes to a consumer, and is unacked
 //   - ack.go: an ack ends its life; a nack, a reject or a missed deadline is a failure
 //   - retry.go, timers.go: after a failure it is delayed for its backoff, and a tick makes it ready again, until the retry limit
-//   - deadletter.go, deadletterroute.go: then it is dying, until its dead-letter queues have stored it
+//   - deadletter.go, deadletterroute.go, deathorder.go: then it is dying, until its dead-letter queues have stored it
 //   - rules.go, snapshot.go, repair.go: how old logs replay; how the state is saved; how a log with gaps is salvaged
 //
 // A new rule for retries goes into Queue.fail in retry.go, or into retryBackoff if it concerns the wait. If a new setting switches it on,

@@ -165,6 +165,7 @@ func (q *Queue) cancel(p model.Position, out []Effect) []Effect {
 		d, _ := btree.Delete(q.dying, dying{Entry: Entry{Seq: p.Seq}})
 		q.dyingBytes -= int64(d.Size)
 		q.forgetCopies(d.Seq)
+		q.forgetRank(d.Seq)
 		q.Count.Discarded++
 		q.recordDead(d, wire.Reader{})
 		return q.finish(d.Entry, &ending{fate: model.FateDead, reason: d.reason, text: model.ClipNote(d.note)}, out)

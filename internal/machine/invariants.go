@@ -177,6 +177,7 @@ func (q *Queue) check(updated bool) {
 	q.checkEarlierTTLs()
 	q.checkDoomed()
 	q.checkCopies()
+	q.checkRanks()
 
 	seen := make(map[uint64]bool, q.Size())
 	optionals, errors, extras := 0, 0, 0

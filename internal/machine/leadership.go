@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -97,19 +96,13 @@ func (m *Machine) Lead(out []Effect) []Effect {
 func (m *Machine) LeadInSteps(out []Effect, pause func([]Effect) []Effect) []Effect {
 	n := 0
 	for _, q := range slices.Clone(m.Order) {
-		for from, more := uint64(0), q.dying != nil; more && !q.dropped; {
-			more = false
-			btree.AscendGreaterOrEqual(q.dying, dying{Entry: Entry{Seq: from}}, func(d dying) bool {
-				out = append(out, q.forwardEffect(d))
-				from = d.Seq + 1
-				n = n + 1
-				more = n%paceStep == 0
-				return !more
-			})
-			if more {
+		q.inOrderOfDeath(func(d dying) {
+			out = append(out, q.forwardEffect(d))
+			n++
+			if n%paceStep == 0 {
 				out = pause(out)
 			}
-		}
+		})
 		if q.lifetime.deleteReason != DeleteNone {
 			out = append(out, q.retireEffect())
 		}

@@ -21,7 +21,7 @@ func (q *Queue) MemoryUsage() model.MemoryUsage {
 	w := model.MemoryUsage{
 		Messages: q.ready.Memory() + q.ledger.Memory() + btree.Bytes(q.delayed) + btree.Bytes(q.dying) +
 			q.messageTables.memory() + btree.Bytes(q.expiring) + q.groups.MessagesMemory() + btree.Bytes(q.backoffs) +
-			btree.Bytes(q.doomed) + btree.Bytes(q.copies) + btree.Bytes(q.resting.index),
+			btree.Bytes(q.doomed) + btree.Bytes(q.copies) + btree.Bytes(q.ranks) + btree.Bytes(q.resting.index),
 		IDs: q.ids.Memory() + q.inbox.Memory() + q.groups.BucketsMemory() + q.groups.ControlsMemory(), Outcomes: q.ids.GeneratedMemory(),
 		Count: int64(q.Size()),
 	}

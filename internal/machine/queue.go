@@ -48,7 +48,7 @@ import (
 //  23. Each overhead belongs to a message that is ready, delayed or unacked, and their sums are right.
 //  24. Each count of crashes belongs to a message that has failed and is not dying. Only the delivery of a suspect is started.
 //  25. Each range of earlierTTLs has messages, and its count of them is right.
-//  26. Each element of copies belongs to a dying message.
+//  26. Each element of copies and of ranks belongs to a dying message.
 //  27. Each record belongs to a message that is in the queue, or to a saved job. The history is within its size limit.
 //  28. doomed lists exactly the delayed messages that were delivered before, and expire before they are due.
 type Queue struct {
@@ -71,6 +71,7 @@ type Queue struct {
 	noWaits       []expiring                // those with the TTL NoWait that the present command has made ready
 	earlierTTLs   ttlRanges                 // the TTLs that messages keep from before an update
 	copies        *btree.Tree[letterCopy]   // the targets that have stored a dying message
+	ranks         *btree.Tree[deathRank]    // see deathorder.go
 
 	// Its other parts. messageTables has those that go by message: journals, last errors, records and crashes.
 	consumers ledger.ConsumerSet    // who is served next

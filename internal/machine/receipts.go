@@ -17,6 +17,9 @@ import (
 // it. So each transfer carries an index of the source's log at which it was pending, and the command that drops a receipt carries an index
 // at which it no longer was. From then on, the target refuses transfers with an earlier index. Their senders catch up and check again. No
 // clock is involved.
+//
+// Many transfers are on their way at once, and a queue that has refused one may have room for the next. So a transfer can name the one
+// before it, and is then accepted only while the target has the receipt of that one.
 
 // TransferPending reports whether the transfer d, whose source is m, is not complete yet.
 func (m *Machine) TransferPending(d model.TransferID) bool {
@@ -80,6 +83,13 @@ func AppendTransfer(dst []byte, at model.Instant, c model.Receipt) []byte {
 	return model.AppendTargets(c.AppendTo(model.AppendHeader(dst, model.CmdTransfer, at)), []model.QueueID{c.Queue})
 }
 
+// AppendNextTransfer is AppendTransfer for a message that must not overtake another: its receipt, that of the other, and the target. The
+// answer is AnswerStale too if the target lacks the other receipt. It needs RulesSafeDefaults.
+func AppendNextTransfer(dst []byte, at model.Instant, c, previous model.Receipt) []byte {
+	dst = c.AppendTo(model.AppendHeader(dst, model.CmdNextTransfer, at))
+	return model.AppendTargets(previous.AppendTo(dst), []model.QueueID{c.Queue})
+}
+
 // AppendBareTransfer is AppendTransfer without a receipt, so a repeat stores a duplicate. Unlike a CmdEnqueue, it is not taken for a
 // publish. kind is TransferDeadLetter, which needs RulesTenants, or TransferReplay, which needs RulesTaggedState.
 func AppendBareTransfer(dst []byte, at model.Instant, kind model.TransferKind, queue model.QueueID) []byte {
@@ -107,9 +117,11 @@ func transferOrigin(c model.Receipt) origin {
 	return fromQueue
 }
 
-func (m *Machine) transfer(ref logapi.Ref, size int, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
-	c, s := model.DecodeReceipt(r), &m.receipts
-	mustDecode(model.CmdTransfer, r.Err())
+// transfer carries out a CmdTransfer or a CmdNextTransfer.
+func (m *Machine) transfer(kind model.CommandKind, ref logapi.Ref, size int, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
+	s := &m.receipts
+	c, previous := kind.DecodeTransfer(r)
+	mustDecode(kind, r.Err())
 	from := transferOrigin(c)
 	if from.isCopy() {
 		return m.enqueue(ref, size, r, from, out)
@@ -121,7 +133,8 @@ func (m *Machine) transfer(ref logapi.Ref, size int, r *wire.Reader, out []Effec
 	if btree.Has(s.kept, receipt(c)) { // so the copy that an interrupted replay has left is never taken for a duplicate
 		return res, out
 	}
-	if floor, _ := btree.Get(s.floors, receipt{Source: c.Source}); c.Seen < floor.Seen {
+	overtakes := kind == model.CmdNextTransfer && !btree.Has(s.kept, receipt(previous))
+	if floor, _ := btree.Get(s.floors, receipt{Source: c.Source}); c.Seen < floor.Seen || overtakes {
 		res.Answer.Code = AnswerStale
 		return res, out
 	}

@@ -238,8 +238,9 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref logapi.Ref, cmd [
 		return s.salvageSteps(ref, cmd, r, out)
 	case model.CmdContinue:
 		return s.salvageContinue(ref, cmd, r, out)
-	case model.CmdTransfer:
-		from = transferOrigin(model.DecodeReceipt(&r))
+	case model.CmdTransfer, model.CmdNextTransfer:
+		c, _ := kind.DecodeTransfer(&r)
+		from = transferOrigin(c)
 	case model.CmdMove:
 		source, seq := model.QueueID(r.Uvarint()), r.Uvarint()
 		if targets := r; slices.Contains(model.DecodeTargets(&targets), MoreTargets) {

@@ -47,6 +47,7 @@ var sections = []section{
 	{17, (*Queue).hasCopies, (*Queue).viewCopies, (*Machine).decodeCopies},
 	{18, (*Queue).hasRecords, (*Queue).viewRecords, (*Machine).decodeRecords},
 	{redeliveriesSection, (*Queue).hasRedeliveries, (*Queue).viewRedeliveries, (*Machine).decodeRedeliveries},
+	{20, (*Queue).hasRanks, (*Queue).viewRanks, (*Machine).decodeRanks},
 }
 
 // partSection returns a section that a part of a queue encodes by itself, and that is small enough to be encoded when the view is taken.

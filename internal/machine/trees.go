@@ -13,6 +13,7 @@ import (
 var (
 	newDying         = btree.Maker(func(a, b dying) bool { return bySeqDying(b, a) }, func(d dying) int { return len(d.note) })
 	newCopies        = btree.Maker(func(a, b letterCopy) bool { return byCopy(b, a) }, nil)
+	newRanks         = btree.Maker(func(a, b deathRank) bool { return b.seq < a.seq }, nil)
 	newExtras        = btree.Maker(func(a, b extra) bool { return b.number < a.number }, extraBytes)
 	newOverheads     = btree.Maker(func(a, b overhead) bool { return b.number < a.number }, nil)
 	newStoredResults = btree.Maker(func(a, b storedResult) bool { return b.handle < a.handle }, storedResultBytes)

@@ -90,6 +90,8 @@ const (
 	CmdCutOff CommandKind = 64 // one step in the removal of consumers whose node cannot reach their Raft group
 
 	CmdRest CommandKind = 65 // put a job of an unknown kind to rest, or wake such jobs
+
+	CmdNextTransfer CommandKind = 66 // a CmdTransfer that must not overtake another
 )
 
 // CommandHeader is the length of the kind and the time, with which every command begins.

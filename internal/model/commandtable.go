@@ -101,6 +101,7 @@ var commands = [1 << 8]commandTraits{
 	CmdSkipNumbers:     {repair: RepairSkips},
 	CmdCutOff:          {repair: RepairNever},
 	CmdRest:            {repair: RepairSkips},
+	CmdNextTransfer:    {repair: RepairEnqueues, messages: oneMessage},
 }
 
 // HoldsMessage reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.
@@ -138,8 +139,8 @@ func (k CommandKind) SkipToTargets(r *wire.Reader) {
 	case CmdBlockedEnqueue:
 		r.Uvarint()
 		r.Byte()
-	case CmdTransfer:
-		DecodeReceipt(r)
+	case CmdTransfer, CmdNextTransfer:
+		k.DecodeTransfer(r)
 	case CmdContinue:
 		DecodeContinue(r)
 	default:

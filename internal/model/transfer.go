@@ -86,3 +86,12 @@ func DecodeReceipt(r *wire.Reader) Receipt {
 	}
 	return c
 }
+
+// DecodeTransfer reads what a CmdTransfer or a CmdNextTransfer has before its targets. Only the latter has previous.
+func (k CommandKind) DecodeTransfer(r *wire.Reader) (c, previous Receipt) {
+	c = DecodeReceipt(r)
+	if k == CmdNextTransfer {
+		previous = DecodeReceipt(r)
+	}
+	return c, previous
+}

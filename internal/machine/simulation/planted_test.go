@@ -141,7 +141,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 		"\t\tif h.Queue == target+target {\n",
 	},
 	{"a moved message keeps its TTL", "internal/machine/deadletterroute.go", "\tm.TTL = 0\n", ""},
-	{"a new leader orders no moves", "internal/machine/leadership.go", "more && !q.dropped", "more && q.dropped"},
+	{"a new leader orders no moves", "internal/machine/deathorder.go", "q.dying == nil || q.dropped", "q.dying == nil || !q.dropped"},
 	{
 		"a body is freed while its message is dead", "internal/machine/deadletter.go",
 		"\tq.dyingBytes += int64(e.Size)\n\treturn append(out, q.forwardEffect(d))",
