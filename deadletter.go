@@ -183,9 +183,14 @@ type ReplayFailure struct {
 	Err error
 }
 
+const maxReplayFailures = 100
+
+// A cluster needs many moves in flight to be fast. But a move that waits for long is based on an old look at its message and its flow. So
+// the window of moves in flight grows only while a batch of them takes less than quickReplayBatch.
 const (
-	maxReplayFailures = 100
-	replayWindow      = 64 // maximum number of moves in flight
+	minReplayWindow  = 64
+	maxReplayWindow  = 2048
+	quickReplayBatch = instant(100 * time.Millisecond)
 )
 
 // replayWindowBytes limits the bodies in flight, which are in memory in this process and, for a remote client, on its server too. A move
@@ -197,22 +202,24 @@ type instant = model.Instant
 
 // replay is the state of a Replay.
 type replay struct {
-	b     *Broker
-	opts  ReplayOptions
-	found map[string]bool // for each of opts.IDs, whether a message has had it
-	start instant
-	tried int // moves proposed so far
-	bytes int // total size of the bodies in flight
-	done  Replayed
+	b      *Broker
+	opts   ReplayOptions
+	found  map[string]bool // for each of opts.IDs, whether a message has had it
+	start  instant
+	tried  int // moves proposed so far
+	window int // how many moves may be in flight
+	bytes  int // total size of the bodies in flight
+	done   Replayed
 
-	inFlight []*Browsed            // moves in flight, oldest first; at most replayWindow
-	moves    chan backend.Revision // sent by moveAll, received by send; closed by run
-	results  chan replayResult     // sent by send, one for each move
+	inFlight []*Browsed             // moves in flight, oldest first; at most maxReplayWindow
+	moves    chan *backend.Revision // sent by moveAll, received by send; closed by run
+	results  chan replayResult      // sent by send, one for each move
 }
 
 type replayResult struct {
 	backend.ReplayOutcome
-	err error // ends the Replay
+	err  error   // ends the Replay
+	took instant // the duration of its batch
 }
 
 func (r *replay) run(ctx context.Context, from string) error {
@@ -225,8 +232,9 @@ func (r *replay) run(ctx context.Context, from string) error {
 		return engine.Invalid("ReplayOptions.Only", "is a message of %.255q", r.opts.Only.Queue)
 	}
 	r.start = r.b.clock.Now()
-	r.moves = make(chan backend.Revision, replayWindow)
-	r.results = make(chan replayResult, replayWindow)
+	r.window = minReplayWindow
+	r.moves = make(chan *backend.Revision, maxReplayWindow)
+	r.results = make(chan replayResult, maxReplayWindow)
 	var sending sync.WaitGroup
 	sending.Go(func() { r.send(r.b.guard.Shield(ctx)) }) // ends when moves is closed and empty
 	defer sending.Wait()
@@ -331,11 +339,20 @@ func (r *replay) moveAll(ctx context.Context, from string) error {
 			}
 		}
 		r.tried++
-		r.bytes += m.Message.plain().Size()
+		r.bytes += sizeInFlight(m)
 		r.inFlight = append(r.inFlight, m)
-		r.moves <- backend.Revision{Locator: m.Locator.plain(), Ref: m.ref, Message: *m.Message.plain(), Deaths: history(m.Deaths)}
+		r.moves <- &backend.Revision{Locator: m.Locator.plain(), Ref: m.ref, Message: *m.Message.plain(), Deaths: history(m.Deaths)}
 	}
 	return nil
+}
+
+// sizeInFlight returns what m counts against replayWindowBytes.
+func sizeInFlight(m *Browsed) int {
+	size := m.Message.plain().Size()
+	for i := range m.Deaths {
+		size += len(m.Deaths[i].Note)
+	}
+	return size
 }
 
 // limitReached reports whether ReplayOptions.Limit messages have been moved.
@@ -393,18 +410,20 @@ func (r *replay) pace(ctx context.Context) error {
 func (r *replay) send(ctx context.Context) {
 	var err error
 	for first := range r.moves {
-		batch := append(make([]backend.Revision, 0, 1+len(r.moves)), first)
+		batch := append(make([]backend.Revision, 0, 1+len(r.moves)), *first)
 		for len(r.moves) > 0 {
-			batch = append(batch, <-r.moves)
+			batch = append(batch, *<-r.moves)
 		}
 		var outcomes []backend.ReplayOutcome
+		began := r.b.clock.Now()
 		if err == nil {
 			outcomes, err = r.b.backend.Replay(ctx, batch)
 		} else {
 			outcomes = make([]backend.ReplayOutcome, len(batch))
 		}
+		took := r.b.clock.Now() - began
 		for _, o := range outcomes {
-			r.results <- replayResult{o, err}
+			r.results <- replayResult{o, err, took}
 		}
 	}
 }
@@ -412,7 +431,7 @@ func (r *replay) send(ctx context.Context) {
 // mustCollect reports whether a result is available, or is needed before the next move because of the window or the limit.
 func (r *replay) mustCollect() bool {
 	n := len(r.inFlight)
-	return len(r.results) > 0 || n == replayWindow || r.bytes >= replayWindowBytes ||
+	return len(r.results) > 0 || n >= r.window || r.bytes >= replayWindowBytes ||
 		n > 0 && r.opts.Limit > 0 && r.done.Moved+n >= r.opts.Limit
 }
 
@@ -421,7 +440,12 @@ func (r *replay) collect() error {
 	m, result := r.inFlight[0], <-r.results
 	r.inFlight[0] = nil
 	r.inFlight = r.inFlight[1:]
-	r.bytes -= m.Message.plain().Size()
+	r.bytes -= sizeInFlight(m)
+	if result.took < quickReplayBatch {
+		r.window = min(r.window+1, maxReplayWindow)
+	} else {
+		r.window = max(r.window-1, minReplayWindow)
+	}
 	switch {
 	case result.Moved:
 		r.done.Moved++

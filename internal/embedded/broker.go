@@ -90,23 +90,20 @@ func Open(ctx context.Context, e logapi.Engine, opts Options) (*Broker, error) {
 	b.Gate.Init(opts.MaxPending, opts.MaxPendingBytes, opts.MemoryLimit, opts.Clock.AfterFunc)
 	b.Bodies.Init(opts.MemoryLimit)
 	b.routeCache.seed = maphash.MakeSeed()
-	b.forwarder = &forwarder{broker: b}
-	b.forwarder.Init()
-	b.forwarder.order.forwarder = b.forwarder
-	b.forwarder.full = fullTargets{forwarder: b.forwarder, backlogs: map[model.QueueID]*targetBacklog{}}
-	b.scheduler = &scheduler{broker: b, copied: make(map[string]runCopies)}
+	b.forwarder = newForwarder(b)
+	b.scheduler = &scheduler{broker: b, copied: make(map[string]runCopies), sending: make(map[string]model.ScheduleID)}
 	b.scheduler.Init()
 	b.deadLetters.broker = b
 	b.early.init(b)
 	// Replicas cannot import this package, so Replica.Apply reaches the background workers through these hooks.
 	b.On.DeadLetter = b.forwarder.addEffect
-	b.On.DeadlineMissed = b.forwarder.addEffect
+	b.On.DeadlineMissed = func(e *machine.Effect) { b.forwarder.addEffect(e, 0) }
 	b.On.DeadLetterDropped = func(def model.QueueDef, e *machine.Effect) {
 		b.deadLetters.died("a message is dropped, since its queue discards dead letters", def, "", e)
 	}
 	b.On.FlushDeadLetters = b.forwarder.flush
 	b.On.NameWorker = func(queue string, id model.ConsumerID) string { return b.workerNames().of(queue, id).String() }
-	b.On.ScheduleDue = b.scheduler.Add
+	b.On.ScheduleDue = b.scheduler.add
 	b.flowRelay = newFlowRelay(b)
 	b.On.FlowEvents = b.flowRelay.add
 	b.Replicas = replicaset.New(&b.Env, e, func() {
@@ -131,7 +128,7 @@ func Open(ctx context.Context, e logapi.Engine, opts Options) (*Broker, error) {
 	b.cycles = startCycleBreaker(b)
 	b.scheduler.wait.start(b.scheduler)
 	go b.forwarder.Run(b.forwarder.order.take) // Close stops it and waits
-	go b.scheduler.Run(b.scheduler.runDue)     // likewise
+	go b.scheduler.Run(b.scheduler.take)       // likewise
 	b.unregister = b.Clock.Register(clock.Follower{CatchUp: b.catchUp, Corrected: b.keepTime})
 	b.Disk.OnFailure(func() { _ = b.stopOnce() }) // Close reports the failure
 	return b, nil

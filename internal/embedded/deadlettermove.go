@@ -3,15 +3,12 @@ package embedded
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
+	"strings"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
-	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/jobs/identity"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
@@ -19,7 +16,7 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// move is one attempt to bring a dead letter to its target queues. forwarder.forward creates it and calls send. It is also the
+// move is one attempt to bring a dead letter to its target queues. forwarder.prepare creates it. It is also the
 // logapi.Proposal for the targets that share a log with the source queue.
 type move struct {
 	forwarder  *forwarder
@@ -33,6 +30,7 @@ type move struct {
 	targets    []model.QueueID // as routed; empty if the message is dropped
 	proposed   []model.QueueID // the targets that the proposal names
 	parkReason string          // see machine.RouteDead
+	tracked    bool            // the last command has to list all targets, for the status of the message or for its flow
 }
 
 func (m *move) AppendTo(dst []byte) []byte {
@@ -42,6 +40,20 @@ func (m *move) AppendTo(dst []byte) []byte {
 
 func (m *move) appendMessage(dst []byte) []byte {
 	return model.AppendResumed(dst, &m.message, m.body, model.MessageID{}, m.deaths, m.dying.Carried)
+}
+
+// storedSize is about the length of what appendMessage appends.
+func (m *move) storedSize() int {
+	const deathBytes = 128
+	return int(m.task.Size) + len(m.task.Note) + deathBytes
+}
+
+// dropContent keeps only what m needs once its message is encoded.
+func (m *move) dropContent() {
+	m.message = model.Message{ID: strings.Clone(m.message.ID)}
+	m.body = nil
+	m.deaths = nil
+	m.dying.Carried = model.Carried{}
 }
 
 func (m *move) Durable() bool { return true }
@@ -88,16 +100,28 @@ func (m *move) awaitRoom(a logapi.Answer) (taken, refusals int) {
 		return 0, len(m.proposed)
 	}
 	for _, no := range refused {
-		switch def, _ := f.broker.Routes.Load().QueueByID(no.Queue); {
+		switch {
 		case no.Queue == machine.MoreTargets:
-		case no.Queue == m.task.Queue, def.MaxBytes != 0 && int64(no.Size) > def.MaxBytes:
-			// In a backlog, it would wait behind messages that need its room, or hold up messages that fit.
+		case m.wouldBlockLine(no):
 			f.retryLater(&m.task, f.broker.fullError(a))
 		default:
 			f.full.add(m, no.Queue)
 		}
 	}
 	return taken, len(refused)
+}
+
+// wouldBlockLine reports whether a dead letter that was refused must wait by itself. In line with the others, it would wait behind messages
+// that need its room, or hold up messages that fit.
+func (m *move) wouldBlockLine(no machine.Refusal) bool {
+	def, _ := m.forwarder.broker.Routes.Load().QueueByID(no.Queue)
+	return no.Queue == m.task.Queue || def.MaxBytes != 0 && int64(no.Size) > def.MaxBytes
+}
+
+// mustStepAside is wouldBlockLine for the answer to a transfer.
+func (m *move) mustStepAside(a logapi.Answer) bool {
+	_, refused, err := machine.DecodeRefused(a.Data)
+	return err == nil && slices.ContainsFunc(refused, m.wouldBlockLine)
 }
 
 // routeAgain queues the task once more, since a target may have been deleted after routing.
@@ -110,6 +134,7 @@ func (m *move) routeAgain() {
 
 // propose proposes m in the log of its source.
 func (m *move) propose() {
+	m.forwarder.turns.proposed(m)
 	err := m.source.Log.Engine().Propose(m)
 	m.dying.Carried = model.Carried{} // it may be large, and m lives until its answer
 	if err != nil {
@@ -172,48 +197,19 @@ func (m *move) holders() []model.QueueID {
 	return slices.Concat(m.dying.Copies, m.task.progress.copied)
 }
 
-// isTracked reports whether the last command has to list all targets. The status of a message names them, and a flow has to know those of
-// its step.
-func (m *move) isTracked() bool {
-	_, _, isStep := model.StepOf(m.message.ID, m.message.Headers)
-	return isStep || m.from.Status.Window != 0
-}
-
-// send stores the message in each target that lacks it and has room. Targets in other replicas get their copies first, see
-// replica.Transfers. The targets in the source's replica get their copies in one command. That command also removes the message from its
-// source, unless some target still lacks it.
+// send stores the message in each target that lacks it and has room. The targets in the source's replica get their copies in one command.
+// That command also removes the message from its source, unless some target still lacks it.
 func (m *move) send() {
-	f, have := m.forwarder, m.holders()
-	if len(m.targets) == 0 && len(have) == 0 {
+	f := m.forwarder
+	if len(m.targets) == 0 && len(m.holders()) == 0 {
 		m.drop()
 		return
 	}
-	var near, far []model.QueueID
-	spread, unfinished := false, false
-	for _, id := range m.targets {
-		elsewhere := f.broker.Replicas.Of(id) != m.source
-		spread = spread || elsewhere
-		switch {
-		case slices.Contains(have, id):
-		case f.full.defers(m, id):
-			unfinished = true
-		case elsewhere:
-			far = append(far, id)
-		default:
-			near = append(near, id)
-		}
-	}
-	if m.needsCopiesOnly(spread, unfinished) {
-		far = append(far, near...)
-		near = nil
-	}
-	complete, err := m.copyTo(far)
-	if errors.Is(err, replica.ErrNotPending) {
-		return
-	} else if err != nil {
-		f.retryLater(&m.task, err)
-	}
-	unfinished = unfinished || !complete
+	near := m.joinLanes()
+	m.task.expected = true
+	lacking := len(near)
+	near = slices.DeleteFunc(near, func(id model.QueueID) bool { return f.full.defers(m, id) })
+	unfinished := len(near) < lacking || m.task.progress != nil && len(m.task.progress.inLanes) > 0
 	switch {
 	case len(near) > 0 && unfinished:
 		m.proposed = slices.Concat(near, []model.QueueID{machine.MoreTargets})
@@ -226,67 +222,66 @@ func (m *move) send() {
 	}
 }
 
-// needsCopiesOnly reports whether the targets in the source's replica must get copies like all others, instead of one command that moves
-// the message. spread says that some target is in another replica, and unfinished that some target has to wait for room.
-func (m *move) needsCopiesOnly(spread, unfinished bool) bool {
+// joinLanes adds the message to the lanes of the targets that lack it and need a copy. It returns the other targets that lack it.
+func (m *move) joinLanes() (near []model.QueueID) {
+	f, have := m.forwarder, m.holders()
+	elsewhere := func(id model.QueueID) bool { return f.broker.Replicas.Of(id) != m.source }
 	// A move names only the targets in its own replica. The command of finish can name all.
-	if spread && m.isTracked() {
-		return true
+	copiesOnly := m.tracked && slices.ContainsFunc(m.targets, elsewhere)
+	for _, id := range m.targets {
+		switch {
+		case slices.Contains(have, id), m.task.progress != nil && slices.Contains(m.task.progress.inLanes, id):
+		case copiesOnly, elsewhere(id), f.lanes.carries(m, id):
+			f.lanes.add(m, id)
+		default:
+			near = append(near, id)
+		}
 	}
-	// Under earlier rules a move always removes the message from its source, so a target that has not taken its copy would never get it.
-	mayHaveToStay := spread || unfinished
-	return mayHaveToStay && m.source.State.Rules() < machine.RulesTaggedState
+	return near
 }
 
-// copyTo stores a copy in each of targets, and reports whether all have taken it. A target that fails holds up no other.
-func (m *move) copyTo(targets []model.QueueID) (complete bool, failure error) {
-	if len(targets) == 0 {
-		return true, nil
+// copied is called when a lane has stored the message in its target. The last lane lets the message leave its source.
+func (m *move) copied(target model.QueueID) {
+	progress := m.task.progress
+	progress.copied = append(progress.copied, target)
+	progress.leaveLane(target)
+	if len(progress.inLanes) > 0 {
+		return
 	}
-	f := m.forwarder
-	// The original must be durable first. Otherwise a power cut could lose it, but keep its copy or the effects of delivering the copy.
-	if err := m.source.Log.AwaitDurable(f.Ctx, m.task.Ref); err != nil {
-		return false, err
+	have := m.holders()
+	if slices.ContainsFunc(m.targets, func(id model.QueueID) bool { return !slices.Contains(have, id) }) {
+		m.forwarder.forward(&m.task)
+		return
 	}
-	complete = true
-	for _, id := range targets {
-		var err error
-		a := logapi.Answer{Code: machine.AnswerGone}
-		if target := f.broker.Replicas.Of(id); target != nil {
-			a, err = m.source.Transfers.Send(f.Ctx, model.DeadLetterTransfer(m.task.Queue, m.task.Seq), target, id, m.appendMessage)
-			if target.Log.IsLocal() && errors.Is(err, commandlog.ErrStalled) {
-				err = errtext.Errorf("queue %q: %w", f.broker.QueueName(id), errOwnerAbsent)
-			}
-		}
-		switch {
-		case errors.Is(err, replica.ErrNotPending):
-			return false, err
-		case err != nil, a.Code == machine.AnswerGone:
-			failure = cmp.Or(failure, err, engine.ErrQueueGone)
-		case a.Code == machine.AnswerFull:
-			m.awaitRoom(a)
-		default:
-			progress := m.task.shared()
-			progress.copied = append(progress.copied, id)
-			continue
-		}
-		complete = false
-	}
-	return complete, failure
+	m.finish()
 }
 
 // finish removes the message from its source, since all its targets have it.
 func (m *move) finish() {
-	a, _, err := m.source.Log.CallUnlessStalled(m.forwarder.Ctx, commandlog.Lazily, func(dst []byte, at model.Instant) []byte {
-		dst = machine.AppendForwarded(dst, at, m.task.Queue, m.task.Seq)
-		if m.isTracked() {
-			dst = model.AppendTargets(dst, m.holders())
-		}
-		return dst
-	})
+	if err := m.source.Log.Engine().Propose(removal{m}); err != nil {
+		m.forwarder.refused(&m.task, err)
+	}
+}
+
+// removal is the logapi.Proposal of finish.
+type removal struct{ move *move }
+
+func (r removal) AppendTo(dst []byte) []byte {
+	m := r.move
+	dst = machine.AppendForwarded(dst, m.forwarder.broker.Now(), m.task.Queue, m.task.Seq)
+	if m.tracked {
+		dst = model.AppendTargets(dst, m.holders())
+	}
+	return dst
+}
+
+func (removal) Durable() bool { return false }
+
+func (r removal) Done(_ logapi.Answer, err error) {
+	m, f := r.move, r.move.forwarder
 	if err != nil {
-		m.forwarder.retryLater(&m.task, err)
-	} else if a.Code == machine.AnswerOK {
+		f.call(func() { f.refused(&m.task, err) })
+	} else {
 		m.moved()
 	}
 }
@@ -331,6 +326,8 @@ func (m *move) readWithRecord() (err error) {
 		return err
 	}
 	m.markEnd()
+	_, _, isStep := model.StepOf(m.message.ID, m.message.Headers)
+	m.tracked = isStep || m.from.Status.Window != 0
 	return nil
 }
 
@@ -363,45 +360,34 @@ func (m *move) isUnroutable(t *topology.Topology) bool {
 	return parkReason == model.ReasonUnroutable
 }
 
-// route finds the queues for the dead letter and adds this death to its history.
-func (m *move) route(t *topology.Topology, def model.QueueDef, expired ...model.QueueID) {
-	offset := m.source.State.Offset()
-	m.targets, m.deaths, m.parkReason = machine.RouteDead(t, def, &m.task.Effect, offset, &m.message, m.deaths, expired...)
-}
-
-// routeToUnexpired is route without the queues that have expired but still exist. They would be deleted with the dead letter in them.
-func (m *move) routeToUnexpired(t *topology.Topology, def model.QueueDef) error {
-	b := m.forwarder.broker
-	message, had := m.message, m.deaths
-	var expired []model.QueueID
+// routeToUnexpired finds the queues for the dead letter, and adds this death to its history. It leaves out the queues that have expired but
+// still exist. It checks only those in the source's replica, since it must not wait for others; their lanes check them.
+func (m *move) routeToUnexpired(t *topology.Topology) error {
+	f := m.forwarder
+	message, had, offset := m.message, m.deaths, m.source.State.Offset()
 	for {
-		m.route(t, def, expired...)
-		if !m.task.expected {
-			if err := b.Replicas.LateMessages.Expect(m.forwarder.Ctx, t, m.targets, m.source.State.BrokerTime(m.task.Arrived)); err != nil {
-				return err
-			}
+		var expired []model.QueueID
+		if m.task.progress != nil {
+			expired = m.task.progress.expired
 		}
-		more, err := m.expiredTargets(t)
-		if err != nil {
+		m.targets, m.deaths, m.parkReason = machine.RouteDead(t, m.from, &m.task.Effect, offset, &m.message, had, expired...)
+		more, err := m.expiredNear()
+		if err != nil || len(more) == 0 {
 			return err
 		}
-		if len(more) == 0 {
-			m.task.expected = true
-			return nil
-		}
-		expired = append(expired, more...)
-		t = b.Routes.Load() // if they are deleted by now, an alternate exchange may get the dead letter
+		m.task.shared().expired = append(expired, more...)
+		t = f.broker.Routes.Load() // if they are deleted by now, an alternate exchange may get the dead letter
 		m.message = message
-		m.deaths = had
 	}
 }
 
-func (m *move) expiredTargets(t *topology.Topology) (expired []model.QueueID, _ error) {
+func (m *move) expiredNear() (expired []model.QueueID, _ error) {
+	due := m.dueUnlessExpected()
 	for _, id := range m.targets {
-		if def, _ := t.QueueByID(id); def.Expires == 0 || slices.Contains(m.holders(), id) {
+		if m.forwarder.broker.Replicas.Of(id) != m.source || slices.Contains(m.holders(), id) {
 			continue
 		}
-		over, err := m.forwarder.broker.Replicas.LateMessages.Expired(m.forwarder.Ctx, id)
+		over, err := m.forwarder.prepareTarget(id, due)
 		if err != nil {
 			return nil, err
 		}
@@ -410,6 +396,15 @@ func (m *move) expiredTargets(t *topology.Topology) (expired []model.QueueID, _ 
 		}
 	}
 	return expired, nil
+}
+
+// dueUnlessExpected returns when the dead letter was due, or model.Never after its first attempt. Retries must not keep a queue from
+// expiring.
+func (m *move) dueUnlessExpected() model.Instant {
+	if m.task.expected {
+		return model.Never
+	}
+	return m.source.State.BrokerTime(m.task.Arrived)
 }
 
 // logMissedDeadline reads the message only to log its id. The machine has already requeued or dead-lettered it.

@@ -35,7 +35,7 @@ const (
 	orderPeriod   = model.Instant(time.Hour)
 )
 
-// take is called for every task of the forwarder, on its goroutine. It usually passes a dead letter straight to forwarder.forward, and
+// take is called for every task of the forwarder, on its goroutine. It usually passes a dead letter straight to sourceTurns.take, and
 // holds it back only if it is late or a round is running.
 func (o *deadLetterOrder) take(task *forwardTask) {
 	f := o.forwarder
@@ -47,8 +47,9 @@ func (o *deadLetterOrder) take(task *forwardTask) {
 	case task.Kind != machine.EffectForward || task.tries > 0 || task.missed:
 		f.forward(task)
 	case !o.running && !o.late(task):
-		f.forward(task)
+		f.turns.take(task)
 	default:
+		task.late = true
 		o.arrivals++
 		heap.Push(&o.held, heldLetter{task: *task, due: o.due(task), arrival: o.arrivals})
 		if !o.running {
@@ -79,6 +80,7 @@ func (o *deadLetterOrder) round(upTo model.Instant) {
 	for len(o.held) > 0 && o.held[0].due <= upTo && f.Ctx.Err() == nil {
 		first := o.held[0]
 		heap.Pop(&o.held)
+		f.turns.forwardAll(first.task.Queue)
 		f.forward(&first.task)
 	}
 	if len(o.held) == 0 {

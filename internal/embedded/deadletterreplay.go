@@ -22,6 +22,7 @@ type replayMove struct {
 	broker  *Broker
 	source  *replica.Replica
 	call    *commandlog.PendingCall // not nil while the answer is outstanding
+	copy    *replayCopy             // not nil while the message waits for copyAll
 	carried model.Carried
 	outcome *backend.ReplayOutcome
 
@@ -39,21 +40,42 @@ func (b *Broker) Replay(ctx context.Context, revisions []backend.Revision) ([]ba
 
 // replayAll proposes all moves before it waits for the first, so that they share an fsync.
 func replayAll(ctx context.Context, moves []replayMove) (err error) {
-	for i := 0; i < len(moves) && err == nil; i++ {
+	for i, bytes := 0, 0; i < len(moves) && err == nil; i++ {
 		err = ctx.Err()
 		if err == nil {
 			err = moves[i].start(ctx)
 		}
-	}
-	for i := range moves { // also after an error, because these messages may have moved
-		switch failed := moves[i].wait(ctx); {
-		case err == nil:
-			err = failed
-		case errors.Is(failed, engine.ErrUnknownOutcome):
-			err = backend.UnknownOutcome(err)
+		if c := moves[i].copy; c != nil {
+			bytes += len(c.transfer.Message)
+		}
+		if err == nil && bytes >= maxInboundBytes { // the caller's limit on the bodies does not cover their journals
+			err = copyAll(ctx, moves)
+			bytes = 0
 		}
 	}
+	for more := true; more; { // a move starts again if its message was edited
+		if err == nil {
+			err = copyAll(ctx, moves)
+		}
+		more = false
+		for i := range moves { // also after an error, because these messages may have moved
+			err = firstFailure(err, moves[i].wait(ctx))
+			more = more || moves[i].copy != nil
+		}
+		more = more && err == nil
+	}
 	return err
+}
+
+// firstFailure returns the first of two errors, which also says if the second leaves a move in doubt.
+func firstFailure(first, second error) error {
+	switch {
+	case first == nil:
+		return second
+	case errors.Is(second, engine.ErrUnknownOutcome):
+		return backend.UnknownOutcome(first)
+	}
+	return first
 }
 
 // death returns the death that the move undoes.
@@ -81,7 +103,7 @@ func (m *replayMove) target() model.QueueID {
 	return 0
 }
 
-// start proposes the move. If the target is in another log it also completes the move.
+// start proposes the move. If the target is in another log, it leaves that to copyAll.
 func (m *replayMove) start(ctx context.Context) (err error) {
 	var there *replica.Replica
 	target := m.target()
@@ -114,7 +136,11 @@ func (m *replayMove) start(ctx context.Context) (err error) {
 	body := there.Log.Compress(m.Message.Body)
 	defer payload.Release(body)
 	if m.source != there {
-		return m.copyTo(ctx, there, target, body)
+		if now.Entry.Ref != m.Ref { // it is gone, or was edited
+			return m.again(ctx)
+		}
+		m.copy = m.copyTo(there, target, body)
+		return nil
 	}
 	c := model.Change{Queue: m.QueueID, Position: m.Position, What: model.ChangeReplay, Ref: m.Ref}
 	m.call, err = m.source.Log.Begin(ctx, commandlog.Durably, func(dst []byte, at model.Instant) []byte {
@@ -182,62 +208,4 @@ func (m *replayMove) again(ctx context.Context) error {
 		return m.start(ctx)
 	}
 	return nil
-}
-
-// copyTo moves the message to a queue in another replica: it stores a copy there, and then removes the original. In a cluster, an
-// interruption leaves the message in both queues.
-func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target model.QueueID, body *model.Compressed) error {
-	// The target cannot check that the message is unchanged.
-	if now, err := m.source.Browser.Locate(ctx, m.QueueID, m.Position); err != nil || now.Entry.Ref != m.Ref {
-		return m.again(ctx)
-	}
-	transfer := model.ReplayTransfer(m.QueueID, m.Position.Number(), m.Ref)
-	if m.stepQueue != nil {
-		transfer.Kind = model.TransferRetry
-	}
-	message := m.appendMessage(nil, body)
-	remove := model.Change{Queue: m.QueueID, Position: m.Position, What: model.ChangeReplayed, To: target}
-	var stored, removed logapi.Answer
-	err := m.runToEnd(ctx, func(ctx context.Context) (err error) {
-		stored, err = m.source.Transfers.Send(ctx, transfer, there, target, func(dst []byte) []byte { return append(dst, message...) })
-		if err != nil || stored.Code != machine.AnswerOK {
-			return err
-		}
-		removed, err = m.source.Log.Call(ctx, commandlog.DurablyEvenIfFull, remove.AppendTo)
-		if err != nil {
-			return backend.UnknownOutcome(err)
-		}
-		return nil
-	})
-	switch {
-	case errors.Is(err, replica.ErrNotPending):
-		return m.again(ctx)
-	case err != nil:
-		return err
-	case stored.Code != machine.AnswerOK:
-		return m.answered(ctx, stored)
-	}
-	// If the original is gone, another Replay has made the same copy, and counts it.
-	m.outcome.Skipped = removed.Code == machine.AnswerAbsent && m.broker.Mode.AnyNode()
-	m.outcome.Moved = !m.outcome.Skipped
-	return nil
-}
-
-// runToEnd calls move, which in a single process goes on after ctx has ended. There are no receipts there, so the next replay would take
-// the copy of an interrupted move for a duplicate. The end of the process leaves no such pair, because one of the two queues is in memory.
-func (m *replayMove) runToEnd(ctx context.Context, move func(context.Context) error) error {
-	if !m.broker.Mode.Alone() {
-		return move(ctx)
-	}
-	done := make(chan error, 1)
-	go func() { done <- move(m.broker.Running) }() // ends with the broker at the latest; nothing waits for it after ctx has ended
-	select {
-	case err := <-done:
-		if err != nil && m.broker.Running.Err() != nil {
-			return backend.UnknownOutcome(m.broker.Closed())
-		}
-		return err
-	case <-ctx.Done():
-		return backend.UnknownOutcome(ctx.Err())
-	}
 }

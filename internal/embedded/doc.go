@@ -17,8 +17,9 @@
 // # Goroutines and locks
 //
 // Calls run on the caller's goroutine. The forwarder, the scheduler, the scrubber, memoryAlarm, historyKeeper and cycleBreaker each have
-// one goroutine, and the flowRelay has a worker for each outbox that it serves. Close stops them all. The Done method of a proposal runs on
-// a goroutine of the log and must not block, so a publication that has to be routed again continues on a goroutine of its own.
+// one goroutine. The first two have another for each window of transfers, and the flowRelay has a worker for each outbox that it serves.
+// Close stops them all. The Done method of a proposal runs on a goroutine of the log and must not block, so a publication that has to be
+// routed again continues on a goroutine of its own.
 //
 // autoBatch.mu and publication.mu are taken before the locks of a log, and earlyPublish.mu before earlyBacklog.mu. All other locks of this
 // package are leaves.
@@ -61,8 +62,10 @@
 //   - jobrecords.go, historykeeper.go: searching and erasing the records of jobs; trimming histories when disk or memory is short
 //   - scrubber.go: removing the bytes of erased jobs from the files
 //   - deadletterforwarder.go, deadlettermove.go: moving dead letters to their targets; one attempt at that
-//   - deadletterreplay.go: moving them back
-//   - fulltargets.go: the dead letters, and the due messages of delayed exchanges, that wait for a full queue
+//   - deadletterturns.go, deadletterlanes.go: the turns of their queues; copying them to other replicas, in windows
+//   - deadletterreplay.go, deadletterreplaycopy.go: moving them back; to another replica
+//   - transfers.go: the way of dead letters, replays and runs of schedules to another replica
+//   - fulltargets.go: the dead letters, and the due messages of delayed exchanges, that wait for a full queue in their replica
 //   - deadletterorder.go, deadletterlog.go: their order after downtime; logging them
 //   - scheduler.go, schedulewait.go: running schedules; holding them back after a start
 //   - schedulecontrol.go, scheduleoverlap.go: pausing a schedule; skipping its runs while its last job is unfinished

@@ -10,9 +10,10 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// fullTargets holds dead letters, and the due messages of delay queues, while a target is full. Each attempt writes its message to the log,
-// and any number of messages can wait. If each had its own retries, they would keep the forwarder from all other work, and arrive in any
-// order. So they wait in one backlog for each target, which is retried from its head. The forwarder's goroutine owns this type.
+// fullTargets holds dead letters, and the due messages of delay queues, while a target in their own replica is full. Each attempt writes
+// its message to the log, and any number of messages can wait. If each had its own retries, they would keep the forwarder from all other
+// work, and arrive in any order. So they wait in one backlog for each target, which is retried from its head. The forwarder's goroutine
+// owns this type.
 type fullTargets struct {
 	forwarder *forwarder
 	backlogs  map[model.QueueID]*targetBacklog

@@ -1,11 +1,13 @@
 package embedded
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -26,9 +28,14 @@ import (
 // scheduler runs schedules. The machine reports a due schedule with an effect; the scheduler evaluates its times, routes its message and
 // proposes the run. The schedule advances only when that command is in the log.
 type scheduler struct {
-	replicaset.TaskQueue[model.ScheduleID]
-	broker       *Broker
-	copied       map[string]runCopies // by schedule name, because Update changes the id; owned by runDue
+	replicaset.TaskQueue[scheduleTask]
+	broker *Broker
+	copied map[string]runCopies // by schedule name, because Update changes the id; owned by take
+
+	// sending has the schedules whose run is on its way to other replicas. The value is the id under which one was due again
+	// meanwhile, or 0. take owns it.
+	sending map[string]model.ScheduleID
+
 	unroutable   logging.Once[string] // schedules that were logged as unroutable
 	unknownZones logging.Once[string] // time zones that were logged as missing from this system
 	untracked    logging.Once[string] // queues that were logged as lacking what SkipIfUnfinished needs
@@ -37,6 +44,23 @@ type scheduler struct {
 
 	blockedMu invariant.Mutex       // guards blocked; leaf lock
 	blocked   map[string]blockedRun // by schedule name
+}
+
+// scheduleTask is a schedule that may be due, or else a run that has come back from its queues in other replicas.
+type scheduleTask struct {
+	due  model.ScheduleID
+	sent *scheduleRun
+}
+
+func (s *scheduler) add(id model.ScheduleID) { s.Add(scheduleTask{due: id}) }
+
+// take runs one task, on the scheduler's goroutine.
+func (s *scheduler) take(task *scheduleTask) {
+	if task.sent != nil {
+		task.sent.complete()
+	} else {
+		s.runDue(&task.due)
+	}
 }
 
 // times returns the run times of a schedule. A time zone that the system does not know is logged once.
@@ -56,12 +80,16 @@ func (s *scheduler) runDue(id *model.ScheduleID) {
 	if !ok || !a.Asked || first.Leader.Elsewhere() {
 		return // deleted, or a duplicate task after a leader change
 	}
+	if _, busy := s.sending[a.Name]; busy {
+		s.sending[a.Name] = *id
+		return
+	}
 	if a.Paused && a.Due != 0 {
 		return // the machine asks again when the schedule is resumed
 	}
 	if early := s.broker.Clock.Early(a.Due); a.Cron != "" && early > 0 {
 		again := *id
-		s.broker.Clock.AfterFunc(early, func() { s.Add(again) })
+		s.broker.Clock.AfterFunc(early, func() { s.add(again) })
 		return
 	}
 	if a.Cron != "" && a.Due != 0 {
@@ -98,17 +126,16 @@ func (s *scheduler) runDue(id *model.ScheduleID) {
 	}
 	if r.command.Outcome == model.OutcomeHere {
 		r.body = s.broker.Compress(a.Message.Body)
-		defer payload.Release(r.body) // the proposal is encoded before runDue returns
-		if err := r.route(&a); errors.Is(err, replica.ErrNotPending) {
-			s.Add(*id) // this run is done, but another may be due
-			return
-		} else if err != nil {
+		defer payload.Release(r.body) // route encodes the message
+		if err := r.route(&a); err != nil {
 			s.retryLater(r, runBackoff, err)
 			return
 		}
 	}
-	if err := first.Log.Engine().Propose(r); err != nil {
-		s.refused(r, err)
+	if len(r.transfers) > 0 {
+		r.sendCopies()
+	} else {
+		r.propose()
 	}
 }
 
@@ -161,9 +188,12 @@ type scheduleRun struct {
 	shown     model.Instant
 	name      string // of the schedule
 	message   model.Message
-	body      *model.Compressed // the compressed body; nil: not compressed
-	targets   []model.QueueID
-	skipLevel slog.Level // at which skipped runs are logged
+	body      *model.Compressed   // the compressed body; nil: not compressed
+	encoded   []byte              // message and body
+	targets   []model.QueueID     // in the first replica
+	transfers transferSet         // to the other targets
+	outcomes  []*replica.Transfer // those of transfers that were sent
+	skipLevel slog.Level          // at which skipped runs are logged
 }
 
 // AppendTo never dates the command before the run. If the clock was set back after the run was decided, the machine would otherwise find
@@ -173,7 +203,7 @@ func (r *scheduleRun) AppendTo(dst []byte) []byte {
 	if r.command.Outcome != model.OutcomeHere {
 		return dst
 	}
-	return model.AppendCompressed(model.AppendTargets(dst, r.targets), &r.message, r.body, model.MessageID{}, nil)
+	return append(model.AppendTargets(dst, r.targets), r.encoded...)
 }
 
 func (r *scheduleRun) Durable() bool { return true }
@@ -188,7 +218,7 @@ func (r *scheduleRun) Done(a logapi.Answer, err error) {
 	case err != nil:
 		r.scheduler.refused(r, err)
 	case a.Code == machine.AnswerGone:
-		r.scheduler.Add(r.command.Schedule)
+		r.scheduler.add(r.command.Schedule)
 	case a.Code == machine.AnswerFull:
 		r.scheduler.retryLater(r, runBackoff, r.scheduler.broker.fullError(a))
 	case a.Code != machine.AnswerOK && a.Code != machine.AnswerStale:
@@ -196,7 +226,7 @@ func (r *scheduleRun) Done(a logapi.Answer, err error) {
 	}
 }
 
-// route builds the message of the run and finds its queues. Queues in other replicas get the message at once, see replica.Transfers.
+// route builds the message of the run and finds its queues.
 func (r *scheduleRun) route(a *model.ScheduleState) error {
 	b := r.scheduler.broker
 	if err := b.Replicas.AwaitRouting(r.scheduler.Ctx); err != nil { // after a start the replicas of its queues may not be open yet
@@ -229,41 +259,93 @@ func (r *scheduleRun) route(a *model.ScheduleState) error {
 		have = make(runCopies)
 		r.scheduler.copied[a.Name] = have
 	}
+	r.encoded = model.AppendCompressed(nil, &r.message, r.body, model.MessageID{}, nil)
+	uncompressed := sync.OnceValue(func() []byte { return model.AppendMessage(nil, &r.message, model.MessageID{}, nil) })
+	r.transfers = transferSet{}
 	for _, id := range targets {
-		if slices.Contains(have[r.command.RunAt], id) {
-			continue
-		}
 		target := b.Replicas.Of(id)
-		if target == b.Replicas.First {
+		switch {
+		case slices.Contains(have[r.command.RunAt], id):
+		case target == b.Replicas.First:
 			r.targets = append(r.targets, id)
-			continue
-		}
-		if target == nil {
+		case target == nil:
 			return engine.ErrQueueGone
+		default:
+			x := replica.Transfer{Source: b.Replicas.First, ID: model.RunTransfer(a.Name, r.command.RunAt), Queue: id, Message: r.encoded}
+			if target.Log.InMemory() {
+				x.Message = uncompressed()
+			}
+			r.transfers[target] = append(r.transfers[target], x)
 		}
-		body := r.body
-		if target.Log.InMemory() {
-			body = nil
-		}
-		transfer := model.RunTransfer(a.Name, r.command.RunAt)
-		answer, err := b.Replicas.First.Transfers.Send(r.scheduler.Ctx, transfer, target, id, func(dst []byte) []byte {
-			return model.AppendCompressed(dst, &r.message, body, model.MessageID{}, nil)
-		})
-		if err == nil && answer.Code == machine.AnswerFull {
-			err = b.fullError(answer)
-		}
-		if err == nil && answer.Code != machine.AnswerOK {
-			err = engine.ErrQueueGone
-		}
-		if err != nil {
-			return err
-		}
-		have[r.command.RunAt] = append(have[r.command.RunAt], id)
 	}
 	if len(r.targets) == 0 {
 		r.command.Outcome = model.OutcomeElsewhere
 	}
 	return nil
+}
+
+// sendCopies stores the message in the queues of other replicas, and then completes the run. Other schedules run meanwhile, unless those
+// queues are in the memory of a single process, where nothing has to be waited for.
+func (r *scheduleRun) sendCopies() {
+	s := r.scheduler
+	send := func() {
+		var mu sync.Mutex
+		r.transfers.store(s.Ctx, s.broker, func(to *replica.Replica, i int) bool {
+			mu.Lock()
+			defer mu.Unlock()
+			r.outcomes = append(r.outcomes, &r.transfers[to][i])
+			return true
+		})
+	}
+	if !s.broker.Replicas.SeparateLogs {
+		send()
+		r.complete()
+		return
+	}
+	s.sending[r.name] = 0
+	s.Go(func() { // ends with the answers, or with the scheduler, which waits for it
+		send()
+		s.Add(scheduleTask{sent: r})
+	})
+}
+
+// complete proposes the run if all queues in other replicas have its message.
+func (r *scheduleRun) complete() {
+	s := r.scheduler
+	if again := s.sending[r.name]; again != 0 {
+		defer s.add(again)
+	}
+	delete(s.sending, r.name)
+	var failure error
+	slices.SortFunc(r.outcomes, func(a, b *replica.Transfer) int { return cmp.Compare(b.Queue, a.Queue) }) // the same failure at each retry
+	for _, x := range r.outcomes {
+		switch {
+		case x.Stored():
+			if have := s.copied[r.name]; have != nil {
+				have[r.command.RunAt] = append(have[r.command.RunAt], x.Queue)
+			}
+		case x.Err != nil:
+			failure = x.Err
+		case x.Answer.Code == machine.AnswerFull:
+			failure = s.broker.fullError(x.Answer)
+		default:
+			failure = engine.ErrQueueGone
+		}
+	}
+	switch {
+	case errors.Is(failure, replica.ErrNotPending):
+		s.add(r.command.Schedule) // this run is done, but another may be due
+	case failure != nil:
+		s.retryLater(r, runBackoff, failure)
+	default:
+		r.propose()
+	}
+}
+
+func (r *scheduleRun) propose() {
+	if err := r.scheduler.broker.Replicas.First.Log.Engine().Propose(r); err != nil {
+		r.scheduler.refused(r, err)
+	}
 }
 
 // noRoute returns why the message of a schedule is unroutable now, or "".
@@ -297,7 +379,7 @@ func (s *scheduler) retryLater(r *scheduleRun, pause time.Duration, err error) {
 	if s.block(r.name, blockedRun{id, r.command.Due, err.Error()}) {
 		s.broker.Log.Warn("a schedule cannot run now", "schedule", r.name, "err", err)
 	}
-	s.broker.Clock.AfterFunc(pause, func() { s.Add(id) })
+	s.broker.Clock.AfterFunc(pause, func() { s.add(id) })
 }
 
 // block records why a schedule cannot run, and reports whether that is new.

@@ -138,7 +138,7 @@ func (w *scheduleWait) wake() {
 	w.mu.Unlock()
 	slices.Sort(parked) // the order in which the machine reports them
 	for _, id := range parked {
-		w.scheduler.Add(id)
+		w.scheduler.add(id)
 	}
 }
 

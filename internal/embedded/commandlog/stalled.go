@@ -69,7 +69,12 @@ func (l *Log) CallUnlessStalled(ctx context.Context, how Durability, encode Enco
 	if err != nil {
 		return logapi.Answer{}, nil, err
 	}
-	for {
+	return l.WaitUnlessStalled(p)
+}
+
+// WaitUnlessStalled is the second half of CallUnlessStalled, for a command that Begin has proposed.
+func (l *Log) WaitUnlessStalled(p *PendingCall) (_ logapi.Answer, pending *PendingCall, _ error) {
+	for !p.isOver() {
 		if l.Stalled() {
 			return logapi.Answer{}, p, ErrStalled
 		}
@@ -77,12 +82,21 @@ func (l *Log) CallUnlessStalled(ctx context.Context, how Durability, encode Enco
 		stop := l.env.Clock.AfterFunc(stallCheckInterval, func() { close(again) })
 		select {
 		case <-again:
-			continue
 		case <-p.done:
-		case <-ctx.Done():
+		case <-p.ctx.Done():
 		}
 		stop()
-		a, err := p.Wait()
-		return a, nil, err
+	}
+	a, err := p.Wait()
+	return a, nil, err
+}
+
+// isOver reports whether Wait would return at once.
+func (p *PendingCall) isOver() bool {
+	select {
+	case <-p.done:
+		return true
+	default:
+		return p.ctx.Err() != nil
 	}
 }

@@ -126,7 +126,7 @@ func (r *Replica) runEffectsLocked(bodies logapi.Bodies, effects []machine.Effec
 				r.env.On.DeadlineMissed(e) // the forwarder reads the message, to log its ID
 			}
 		case machine.EffectForward:
-			r.env.On.DeadLetter(e) // continues in forwarder.forward of package embedded
+			r.DeadLetters.reportLocked(e) // continues in forwarder.forward of package embedded
 		case machine.EffectRest:
 			r.proposeRest(e.Rest())
 		case machine.EffectScheduleDue:

@@ -47,7 +47,8 @@
 //   - longcommands.go: updates, purges and other long commands, in bounded steps
 //   - drafts.go: large changes of the topology, in bounded steps
 //   - placequeues.go: creating and deleting the queues of a Raft group
-//   - transfers.go: moving messages and the events of flows to another replica
+//   - transfers.go, transferwindow.go: moving the events of flows to another replica; moving messages, many at a time
+//   - deadletters.go: reporting dying messages in their order, also as a new leader
 //   - overlay.go: keeping the settings of an overlay equal to those of its queue
 //
 // Reading:

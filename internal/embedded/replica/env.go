@@ -28,7 +28,7 @@ type Hooks struct {
 	// These are called under the replica lock, and must not block.
 	TopologyChanged   func(*topology.Topology)
 	QueueEnding       func(model.QueueID)                   // a queue has expired, has lost its last consumer, or is sealed
-	DeadLetter        func(*machine.Effect)                 // a message waits to be dead-lettered; it goes to embedded's forwarder
+	DeadLetter        func(e *machine.Effect, term uint64)  // a message waits to be dead-lettered; see DeadLetters
 	DeadlineMissed    func(*machine.Effect)                 // a delivery has missed its ack deadline; only for the debug log
 	DeadLetterDropped func(model.QueueDef, *machine.Effect) // a queue has discarded a dead letter
 	ScheduleDue       func(model.ScheduleID)

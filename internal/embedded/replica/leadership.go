@@ -21,6 +21,7 @@ type Leadership struct {
 	replica   leaderWork
 	consumers *consumer.Set
 	setbacks  *Setbacks
+	letters   *DeadLetters
 
 	elected atomic.Bool // the engine has made this replica the leader
 
@@ -85,6 +86,7 @@ func (l *Leadership) lose() {
 	defer l.state.Unlock()
 	if l.leading {
 		l.leading = false
+		l.letters.endTermLocked()
 		l.replica.stopTicksLocked()
 		l.setSessionErrLocked(errNoSession)
 		why := l.env.LostLog
@@ -129,6 +131,7 @@ func (l *Leadership) logOpenedLocked() {
 // would fail.
 func (l *Leadership) openSessionLocked() {
 	l.term++
+	l.letters.endTermLocked()
 	l.resuming = l.state.MachineLocked().Opened()
 	term := l.term
 	l.state.Go(func() { // ends with the answer, which comes at the latest when the log is closed
@@ -137,7 +140,7 @@ func (l *Leadership) openSessionLocked() {
 		defer l.state.Unlock()
 		l.resuming = l.resuming && term != l.term
 		if l.leadsInLocked(term) {
-			l.repeatEffectsLocked()
+			l.repeatEffectsLocked(term)
 		}
 		if err == nil {
 			l.sessionOpenedLocked(uint32(answer.Code - machine.AnswerNumber))
@@ -202,14 +205,22 @@ func (l *Leadership) resumedClockLocked(correction model.Instant) machine.Clock 
 	return now
 }
 
-// repeatEffectsLocked carries out the effects that an earlier leader may have left undone. It releases the lock between steps.
-func (l *Leadership) repeatEffectsLocked() {
+// repeatEffectsLocked carries out the effects that an earlier leader may have left undone. It releases the lock between steps, and leaves
+// the rest to the next term if term ends meanwhile.
+func (l *Leadership) repeatEffectsLocked(term uint64) {
+	step := func(effects []machine.Effect, next reportPhase) {
+		if l.leadsInLocked(term) {
+			l.letters.enterLocked(inStep)
+			l.replica.runEffectsLocked(nil, effects)
+			l.letters.enterLocked(next)
+		}
+	}
 	rest := l.state.MachineLocked().LeadInSteps(nil, func(effects []machine.Effect) []machine.Effect {
-		l.replica.runEffectsLocked(nil, effects)
+		step(effects, betweenSteps)
 		l.state.YieldLocked()
 		return effects[:0]
 	})
-	l.replica.runEffectsLocked(nil, rest)
+	step(rest, afterRepetition)
 }
 
 // sessionOpenedLocked lets consumers attach in a session, and ends those of earlier sessions.

@@ -33,6 +33,7 @@ type Replica struct {
 	Metadata     Metadata
 	Browser      Browser
 	Transfers    Transfers
+	DeadLetters  DeadLetters
 	Leader       Leadership
 	Leases       LeaseRenewer
 	WallClock    WallClock
@@ -135,7 +136,9 @@ func assemble(env *Env, m *machine.Machine, log *commandlog.Log, base *Replica) 
 	r.feeds = consumer.NewFeeds(&env.Env, log, state)
 
 	r.Setbacks = Setbacks{core: c}
-	r.Leader = Leadership{core: c, replica: r, consumers: r.Consumers, setbacks: &r.Setbacks, sessionErr: errNoSession}
+	r.Leader = Leadership{
+		core: c, replica: r, consumers: r.Consumers, setbacks: &r.Setbacks, letters: &r.DeadLetters, sessionErr: errNoSession,
+	}
 	r.Leases = LeaseRenewer{core: c, leader: &r.Leader}
 	r.LongCommands = LongCommands{core: c, leader: &r.Leader, consumers: r.Consumers, preparing: make(chan struct{}, 1)}
 	r.WallClock = WallClock{core: c, leader: &r.Leader, longCommands: &r.LongCommands, setbacks: &r.Setbacks}
@@ -149,6 +152,7 @@ func assemble(env *Env, m *machine.Machine, log *commandlog.Log, base *Replica) 
 	}
 	r.Placer = QueuePlacer{core: c, leader: &r.Leader}
 	r.Transfers = Transfers{core: c}
+	r.DeadLetters = DeadLetters{core: c}
 
 	r.Queues = Queues{core: c, leader: &r.Leader, isGroup: r.IsGroup}
 	r.Metadata = Metadata{state: state}

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -17,7 +16,8 @@ import (
 // of flows.
 //
 // No command spans two logs. So the source keeps a transfer pending until the target has stored it, and sends it again after an
-// interruption. The target keeps a receipt, by which it recognizes the repeat. internal/machine/receipts.go has the target's side.
+// interruption. The target keeps a receipt, by which it recognizes the repeat. internal/machine/receipts.go has the target's side, and
+// transferwindow.go sends the messages.
 type Transfers struct {
 	core
 	hasRules atomic.Bool // PassOnRules has seen that the log follows machine.RulesDurable
@@ -98,97 +98,6 @@ func (t *Transfers) PassOnRules(ctx context.Context, ofSender machine.Rules) err
 	}
 	t.hasRules.Store(true)
 	return nil
-}
-
-// Send stores the message of a pending transfer in a queue of another replica, and returns the answer, which is that of an enqueue. message
-// appends the encoded message.
-//
-// In a cluster whose nodes all take calls, Send is idempotent, whichever node repeats it. Elsewhere a repeat stores a duplicate.
-func (t *Transfers) Send(
-	ctx context.Context, id model.TransferID, to *Replica, queue model.QueueID, message func([]byte) []byte,
-) (logapi.Answer, error) {
-	how := commandlog.Durably
-	if id.IsDeadLetter() { // otherwise rejected messages would keep the disk full
-		how = commandlog.DurablyEvenIfLow
-	}
-	if !t.hasReceipts() && t.mustNameOrigin(id, to, queue) {
-		kind := id.Kind
-		if kind == model.TransferRetry { // without a receipt it waits for room, as a replay does
-			kind = model.TransferReplay
-		}
-		return to.Log.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
-			return message(machine.AppendBareTransfer(dst, at, kind, queue))
-		})
-	}
-	if !t.hasReceipts() {
-		return sendWithoutReceipt(ctx, how, to, queue, message)
-	}
-	if err := to.Transfers.PassOnRules(ctx, t.state.Rules()); err != nil {
-		return logapi.Answer{}, err
-	}
-	for {
-		pending, index, err := t.isPending(ctx, id)
-		if !pending {
-			return logapi.Answer{}, cmp.Or(err, ErrNotPending)
-		}
-		if index != 0 {
-			if to.Log.Stalled() { // otherwise each retry would leave another copy waiting for the group
-				return logapi.Answer{}, commandlog.ErrStalled
-			}
-			receipt := model.Receipt{Source: t.log.Number(), Transfer: id, Queue: queue, Seen: index}
-			a, _, err := to.Log.CallUnlessStalled(ctx, how, func(dst []byte, at model.Instant) []byte {
-				return message(machine.AppendTransfer(dst, at, receipt))
-			})
-			if err != nil || a.Code != machine.AnswerStale {
-				return a, err
-			}
-		}
-		if _, _, err := t.log.CallUnlessStalled(ctx, commandlog.Lazily, machine.AppendTick); err != nil { // catch up, for a newer index
-			return logapi.Answer{}, err
-		}
-	}
-}
-
-// hasReceipts reports whether Send is idempotent. A cluster may have an overlay in memory that is left from before it was upgraded.
-func (t *Transfers) hasReceipts() bool {
-	return t.env.Mode.AnyNode() && (!t.log.InMemory() || t.log.IsLocal())
-}
-
-// mustNameOrigin reports whether a queue would mistake a transfer that comes as an ordinary publish. The due message of a delayed exchange
-// looks like a new message, and a replayed message like a dead letter.
-func (t *Transfers) mustNameOrigin(id model.TransferID, to *Replica, queue model.QueueID) bool {
-	if id.Kind == model.TransferReplay {
-		return t.env.Mode.Alone() || to.State.Rules() >= machine.RulesSafeDefaults
-	}
-	def, _ := t.env.Routes.Load().QueueByID(queue)
-	if id.Kind == model.TransferRetry {
-		return def.Evicts() && to.State.Rules() >= machine.RulesSafeDefaults
-	}
-	return id.IsDeadLetter() && def.GroupMaxMessages != 0 && !t.env.Mode.AnyNode()
-}
-
-// sendWithoutReceipt stores a copy by an ordinary publish. Unless the message is a dead letter, a full queue takes it for one.
-func sendWithoutReceipt(
-	ctx context.Context, how commandlog.Durability, to *Replica, queue model.QueueID, message func([]byte) []byte,
-) (logapi.Answer, error) {
-	target := []model.QueueID{queue}
-	a, err := to.Log.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
-		return message(model.AppendTargets(model.AppendHeader(dst, model.CmdEnqueue, at), target))
-	})
-	if err != nil || a.Code != machine.AnswerFull {
-		return a, err
-	}
-	_, refused, err := machine.DecodeRefused(a.Data)
-	switch {
-	case err != nil || len(refused) != 1:
-	case refused[0].DeadLettered(): // a retry would make another dead letter
-		return logapi.Answer{Code: machine.AnswerOK}, nil
-	case refused[0].Why == machine.RefusedWaits: // a retry would wait behind the turn of this attempt for ever
-		return to.Log.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
-			return message(model.AppendTargets(machine.AppendBlockedEnqueue(dst, at, refused[0].Turn, true), target))
-		})
-	}
-	return a, err
 }
 
 // EventBatch returns the batch of flow events that a queue of this replica has for another queue.

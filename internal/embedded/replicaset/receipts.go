@@ -9,8 +9,12 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// receiptBatch is how many receipts of a replica dropReceipts checks in one call. It is more than can arrive between two calls.
-const receiptBatch = 8192
+// dropReceipts checks the receipts of a replica in pages. A burst of transfers brings many pages between two calls. But receipts stay for
+// long if another target of their messages is full, so a call ends after a few pages that have only such receipts.
+const (
+	receiptPage     = 4096
+	maxPendingPages = 8
+)
 
 // checkReceipts calls dropReceipts for the replicas that are led here. It does that in the background, because it may wait for other nodes
 // and must not delay the renewal of the lease.
@@ -31,10 +35,22 @@ func (m *clusterNode) checkReceipts() {
 // dropReceipts makes a replica that is led here forget the receipts of completed transfers. A receipt makes the transfer of a message from
 // another replica idempotent, so it is needed as long as the source may retry.
 func (m *clusterNode) dropReceipts(r *replica.Replica) {
+	for pending := 0; pending < maxPendingPages; {
+		if !m.dropReceiptPage(r) {
+			pending++
+		}
+		if _, more := m.receiptCursor[r.Log.Number()]; !more {
+			return
+		}
+	}
+}
+
+// dropReceiptPage checks the next page, and reports whether it has dropped any receipt.
+func (m *clusterNode) dropReceiptPage(r *replica.Replica) bool {
 	var some []model.Receipt
-	r.State.Look(func(state *machine.Machine) { some = state.Receipts(m.receiptCursor[r.Log.Number()], receiptBatch) })
+	r.State.Look(func(state *machine.Machine) { some = state.Receipts(m.receiptCursor[r.Log.Number()], receiptPage) })
 	delete(m.receiptCursor, r.Log.Number())
-	if len(some) == receiptBatch {
+	if len(some) == receiptPage {
 		m.receiptCursor[r.Log.Number()] = some[len(some)-1]
 	}
 	var completed []model.Receipt
@@ -46,9 +62,8 @@ func (m *clusterNode) dropReceipts(r *replica.Replica) {
 		completed = append(completed, m.set.completed(some[:n])...)
 		some = some[n:]
 	}
-	if len(completed) > 0 { // an error means that the log is closed
-		_ = r.Log.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendForget(dst, at, completed) })
-	}
+	forget := func(dst []byte, at model.Instant) []byte { return machine.AppendForget(dst, at, completed) }
+	return len(completed) > 0 && r.Log.Post(forget) == nil // an error means that the log is closed
 }
 
 // completed returns those receipts of one source whose transfers are complete. In each it sets Seen to a log index of the source at which

@@ -3,6 +3,7 @@ package replicaset
 import (
 	"context"
 	"errors"
+	"sync"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
@@ -12,9 +13,10 @@ import (
 // TaskQueue runs the tasks that a machine asks for by effects, and that must not run under its lock because they read from disk or wait for
 // the log. One goroutine runs them in order. Tasks are not stored: after a crash the machine asks for them again.
 type TaskQueue[T any] struct {
-	done chan struct{}   // closed when Run has returned
-	Ctx  context.Context // ends with Stop
-	quit context.CancelFunc
+	done  chan struct{}   // closed when Run has returned
+	Ctx   context.Context // ends with Stop
+	quit  context.CancelFunc
+	aside sync.WaitGroup // the goroutines of Go
 
 	mu       invariant.Mutex // guards the fields below; taken under a replica lock
 	waiting  []T             // in order
@@ -39,6 +41,20 @@ func (q *TaskQueue[T]) Add(t T) {
 	chans.Notify(q.signal)
 }
 
+// Go is for a task that has to wait for something without holding up the others. It calls do on a goroutine of its own, and counts that as
+// a task. do must return soon after Ctx has ended.
+func (q *TaskQueue[T]) Go(do func()) {
+	q.mu.Lock()
+	q.added++
+	q.mu.Unlock()
+	q.aside.Go(func() { // Stop ends Ctx, and waits
+		do()
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.finished++
+	})
+}
+
 // Progress returns how many tasks are done, and whether that is all of them.
 func (q *TaskQueue[T]) Progress() (done uint64, all bool) {
 	q.mu.Lock()
@@ -50,6 +66,7 @@ func (q *TaskQueue[T]) Progress() (done uint64, all bool) {
 func (q *TaskQueue[T]) Stop() {
 	q.quit()
 	<-q.done
+	q.aside.Wait()
 }
 
 // Run runs the tasks until Stop.

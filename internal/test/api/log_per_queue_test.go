@@ -218,7 +218,7 @@ func TestShardPerQueueLimits(t *testing.T) {
 	require.NoError(t, take("q").Reject("no"))
 	for range 3 {
 		again := clock.wait()
-		require.Equal(t, 3, ready("free"))
+		testenv.Until(t, func() bool { return ready("free") == 3 })
 		s, _ := inspect.QueueStats(t, b, "q")
 		require.Equal(t, 1, s.Dying)
 		again()

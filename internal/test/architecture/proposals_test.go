@@ -32,6 +32,7 @@ var proposals = map[string]needs{
 	"proxy.answeredProposal": {"", "it only stands in for a proposal that has ended"},
 	"embedded.scheduleRun":   {"", "it adds data, no caller waits for it, and users may rely on the state of its schedule"},
 	"embedded.move":          {"Early Moves", "it copies a dead letter, and no caller waits for it"},
+	"embedded.removal":       {"", "it is not durable, so a full disk takes it, and no caller waits for it"},
 	"embedded.discard":       {"Frees", "it drops a dead letter, and no caller waits for it"},
 
 	"replicaset.queueUpdate": {"Frees", "the change is decided already, and no caller waits for it"},

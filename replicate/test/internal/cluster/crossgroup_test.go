@@ -66,8 +66,12 @@ func (l interceptedLog) Propose(p logapi.Proposal) error {
 	return l.Log.Propose(encoded{p, cmd})
 }
 
-func startMeddled(t *testing.T) (*interceptedCluster, *callers) {
+func startMeddled(t *testing.T) (*interceptedCluster, *callers) { return startMeddledWith(t, nil) }
+
+// startMeddledWith lets prepare change the settings of each node, unless it is nil.
+func startMeddledWith(t *testing.T, prepare func(*replicate.Config)) (*interceptedCluster, *callers) {
 	b := &interceptedCluster{brokers: &brokers{cluster: newCluster(t)}}
+	b.prepare = prepare
 	c := newCallers(t)
 	c.ok(b.start())
 	t.Cleanup(func() { b.closeAll(t) })
