@@ -119,8 +119,6 @@ func (r *run) drawSteadyPlan() {
 		q := &r.plan.Queues[i]
 		q.Dedup.Window = min(q.Dedup.Window, ageingWindow)
 		q.DeadLetter.DiscardUnroutable = false
-		// A delayed exchange forwards one message for each commit. On a busy computer it cannot keep up with the load of several queues.
-		q.Held = q.Held && i == 1
 	}
 }
 

@@ -91,9 +91,9 @@ func (o outcome) faults() (total int) {
 
 func (o outcome) String() string {
 	return fmt.Sprintf("%d faults in %v (%.1f CPU s), slowest recovery %v; %d confirmed, %d redelivered, %d steps of flows, "+
-		"%d durable jobs, %d runs of timed jobs, %d rounds, %d states compared, %d replicas moved",
+		"%d durable jobs, %d runs of timed jobs, %d rounds, %d bursts of dead letters, %d states compared, %d replicas moved",
 		o.faults(), o.Took.Round(time.Second), o.CPU.Seconds(), o.SlowestHeal.Round(100*time.Millisecond), o.Confirmed, o.Redelivered,
-		o.FlowSteps, o.Durable.Jobs, o.TimedRuns, o.Rounds, o.States, o.Moves)
+		o.FlowSteps, o.Durable.Jobs, o.TimedRuns, o.Rounds, o.LetterBursts, o.States, o.Moves)
 }
 
 const (

@@ -168,6 +168,7 @@ func (r *run) drawPlan() {
 		p.TokenLife = pick(r, shortestTokenLife, 2*shortestTokenLife)
 		r.traits |= expiring
 	}
+	p.LetterBursts = r.has(cluster) && (r.Seed%3 != 0 || r.Full)
 	p.BusyCommands = int(r.Seed % 2) // The load of a run is too light for rounds by default.
 	r.plan = p
 	r.planLoops()

@@ -147,6 +147,9 @@ func (a *app) startWorkloads(ctx context.Context) {
 		if a.Plan.Rounds && (a.Role == Node || a.Role == Single) {
 			a.startRounds(ctx, slot)
 		}
+		if a.Plan.LetterBursts && a.Role == Node {
+			a.startLetterBursts(ctx, slot)
+		}
 		if a.Role == Node {
 			a.running.Go(func() { a.runCanaries(ctx, slot) })
 		}

@@ -46,6 +46,8 @@ type Plan struct {
 	Tenants bool // message groups that are paused and have limits, and the records of jobs
 	Users   bool // the queues for the faults of users' own code
 
+	LetterBursts bool // bursts of dead letters and their replays
+
 	Transient bool // broadcasts, replies and transient messages
 	AMQPInbox bool // an AMQP client reads the broadcasts too
 
@@ -153,6 +155,9 @@ func (p *Plan) declarations() []bourse.Declaration {
 	}
 	if p.Rounds {
 		all = append(all, roundDeclarations...)
+	}
+	if p.LetterBursts {
+		all = append(all, letterBurstDeclarations()...)
 	}
 	if p.Graphs > 0 {
 		all = append(all, stepQueues()...)

@@ -34,6 +34,7 @@ type Result struct {
 	Confirmed, Redelivered, DeadLettered, Found int // messages
 	Rounds, States, ScheduleRuns, Routes        int
 	Promotions, Moves, TimedRuns                int
+	LetterBursts                                int
 
 	Durable DurableCounts
 }
@@ -57,6 +58,9 @@ func Check(events []Event, rules Rules) Result {
 	checkRoutes(&r, events)
 	checkPromotions(&r, events)
 	for _, e := range events {
+		if e.Kind == LetterBurst {
+			r.LetterBursts++
+		}
 		if e.Kind == Wrong {
 			r.Wrong = append(r.Wrong, fmt.Sprintf("member %d: %s", e.Member, e.Text))
 		}

@@ -74,6 +74,9 @@ const (
 	RoundPrefetch = 2
 )
 
+// LetterBurst says that Count dead letters have arrived and were replayed, and that their process has checked their order.
+const LetterBurst Kind = "letter-burst"
+
 // The life of a durable job. Text is the value of a step or a signal, and is unique within a run.
 const (
 	Submitted Kind = "submitted" // its publish was confirmed
