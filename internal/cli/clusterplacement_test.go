@@ -54,9 +54,9 @@ func TestClusterRebalanceRefusals(t *testing.T) {
 	p.fails("want pause, resume or nothing", "cluster", "moves", "stop")
 	p.fails("-wait does not go with rebalance", "cluster", "rebalance", "3", "-wait", "1s")
 	p.fails("-probe does not go with moves", "cluster", "moves", "-probe", "ready")
-	p.fails("not a cluster that places replicas", "cluster", "rebalance", "3")
-	p.fails("not a cluster that places replicas", "cluster", "moves", "pause")
-	p.fails("not a cluster that places replicas", "cluster", "moves", "resume")
+	p.fails("is a test double, which cannot do that", "cluster", "rebalance", "3")
+	p.fails("is a test double, which cannot do that", "cluster", "moves", "pause")
+	p.fails("is a test double, which cannot do that", "cluster", "moves", "resume")
 
 	p.at = served(t, admin.Handler(p.b, admin.Options{BehindLogin: true, ReadOnly: true}))
 	p.fails("read-only", "cluster", "moves", "pause")

@@ -34,7 +34,7 @@ func TestClusterRevive(t *testing.T) {
 	p.fails("too few", "cluster", "revive")
 	p.fails("-wait does not go with revive", "cluster", "revive", "mail", "-wait", "1s")
 	p.fails("-yes is for", "cluster", "moves", "-yes")
-	p.fails("not a cluster that places replicas", "cluster", "revive", "mail", "-yes")
+	p.fails("stores every queue on every member", "cluster", "revive", "mail", "-yes")
 }
 
 func TestReviveWithoutAMajorityOfTheVoters(t *testing.T) {
