@@ -2,6 +2,19 @@
 
 package faults
 
+// What must hold after each fault:
+//
+//   - Within three leases all processes publish again, and what was confirmed then reaches its consumers. The nodes agree on their members
+//     and list no problem. In real time, only a hang fails. While replicas keep moving, messages have 4.25 leases if there are clients
+//     (I35).
+//   - No process has ended by itself, except once after it has found its data stale or corrupt. No node has discarded good data.
+//   - The jobs of the processes that were spared have kept running. The long job of a killed process counts one failure, and after a
+//     shutdown none. A client is spared if its server is back within half a lease, or if another takes over.
+//   - Subscribe loops and their acks hold (I45 to I47). A node excuses a failure only if it was away while the others had a quorum, for its
+//     lease or until an ack deadline; absences.go works that out from the faults.
+//   - No client has taken its broker for another one. A scripted run restores and empties a broker, which its clients must notice.
+//   - Queues that kept their majority went on, brokers stayed within their memory limit, and no live node was taken for dead.
+
 import (
 	"fmt"
 	"slices"

@@ -3,6 +3,20 @@
 package faults
 
 // What must hold while the network between the nodes is broken, and just after its repair. duties.go has the exceptions.
+//
+// In a fault of 15 s or more, each node publishes canaries: to a queue that only it consumes, to one that all consume, to one with
+// SingleActiveConsumer, and to one whose messages become dead letters. A schedule adds more. The harness works out from the broken routes
+// which nodes reach each other, directly or through one relay.
+//
+//   - From 15 s after the break: the nodes are ready, and each canary is confirmed and consumed within 5 s.
+//   - If all nodes reach each other: no handler on a node is cancelled and no job fails, also in a shorter fault. Unless a client is cut
+//     off, all workloads go on.
+//   - Before the repair: a node that needs a relay for a silent or refused link lists broken_link, with both ends and a possible relay. No
+//     problem names a link that works.
+//   - 5 s after the repair: all nodes are ready, and all canaries have come.
+//   - 15 s after it, or 30 s if a link was broken shortly before: the problem is gone, and the link carries connections again.
+//
+// The last two are skipped if a kill or a cut comes on top.
 
 import (
 	"fmt"
