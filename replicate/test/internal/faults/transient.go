@@ -3,6 +3,13 @@
 package faults
 
 // Config.FastTransient, and what must become of transient messages and exclusive queues. Package app has their workloads.
+//
+// In most runs with fresh seeds, a cluster also carries the manual's broadcast, requests with exclusive reply queues, transient messages to
+// a replicated queue, and dead letters into and out of exclusive queues. With real processes an AMQP client reads the broadcast too. The
+// seed gives FastTransient to all nodes, to none, or to some at each start; -fast all, some or none overrides that.
+//
+// This traffic is judged after each fault (I52 to I57), so a crash excuses only what was on its way. The fault absent owner kills, cuts off
+// or suspends a node, and mostly broadcasts 12 MiB meanwhile.
 
 import (
 	"cmp"

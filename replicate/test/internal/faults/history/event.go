@@ -1,5 +1,3 @@
-// Package history holds what the processes of a fault run have seen, and judges it. It does no I/O. A finding begins with the number of
-// the invariant that it breaks; replicate/README.md lists them.
 package history
 
 import (
