@@ -40,7 +40,7 @@
 //   - Leaders are balanced across the nodes by count and by load, unless Config.KeepLeaders is set. A node transfers its leaderships before
 //     it closes.
 //
-// Proposing on any node and leader balancing start when the broker calls Node.Share. Before that, which happens only during an upgrade,
+// Proposing on any node and leader balancing start when the broker calls Node.Share. Until then, while the node starts,
 // followers reject proposals with ErrNotLeader.
 //
 // # Limits

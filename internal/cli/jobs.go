@@ -154,7 +154,7 @@ var finishedCommand = Command{
 		{Name: "kind", Arg: "KIND", Default: repeated{}, Usage: "only jobs of this kind"},
 		{Name: "limit", Arg: "N", Default: 50, Usage: "at most N jobs; 0: all; default 50, and all with -json"},
 	},
-	More: `The newest job comes first. With -json each job is one line, with its whole result. The queue must have the deprecated
+	More: `The newest job comes first. With -json each job is one line, with its whole result. The queue must have the
 setting Status.List. For other queues, use bourse jobs -state done, which reads Queue.History.
 `,
 	target: targetAPI,

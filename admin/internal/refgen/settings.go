@@ -20,8 +20,7 @@ func settingValue(name string, value any) string {
 	return fmt.Sprint(value)
 }
 
-// fieldComment returns the first paragraph of the comment of a field of bourse.Queue, by a path such as Retry.Min. For a deprecated
-// field it returns the notice instead.
+// fieldComment returns the first paragraph of the comment of a field of bourse.Queue, by a path such as Retry.Min.
 func (s *source) fieldComment(path string) (string, error) {
 	_, all, err := specs[*ast.TypeSpec](s, ".")
 	if err != nil {
