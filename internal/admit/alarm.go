@@ -1,6 +1,10 @@
 package admit
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/boursemq/bourse/internal/chans"
+)
 
 // Alarms gets a value when the memory limit begins to block publishers. It holds one, so alarms merge while nobody receives. In a pool the
 // alarm goes to the broker that uses the most, since that may be another than the one that is blocked.
@@ -25,8 +29,5 @@ func (m *memoryLimit) raiseAlarm() {
 			}
 		}
 	}
-	select {
-	case largest.alarms <- struct{}{}:
-	default:
-	}
+	chans.Notify(largest.alarms)
 }

@@ -31,6 +31,16 @@ func Notify(c chan<- struct{}) {
 	}
 }
 
+// IsClosed reports whether a channel on which nothing is ever sent has been closed. A nil channel is never closed.
+func IsClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
 // Closed is a channel that is always ready.
 var Closed = func() chan struct{} {
 	c := make(chan struct{})

@@ -140,7 +140,7 @@ func (d Settings) AppendTo(dst []byte) []byte {
 	dst = d.Inbox.AppendTo(d.Dedup.AppendTo(dst))
 	dst = wire.AppendBool(wire.AppendVarint(dst, int64(d.Expires)), d.AutoDelete)
 	fields := d.optionalFields()
-	dst = append(dst, byte(bit(d.Exclusive))|fields)
+	dst = append(dst, byte(wire.Bit(d.Exclusive))|fields)
 	if fields&withAtomicSet != 0 {
 		dst = wire.AppendString(dst, d.AtomicSet)
 	}
@@ -178,9 +178,10 @@ const (
 
 // optionalFields returns which of the optional fields are set.
 func (d *Settings) optionalFields() byte {
-	return withAtomicSet*byte(bit(d.AtomicSet != "")) | withStatus*byte(bit(d.Status != StatusMemory{})) |
-		withShards*byte(bit(d.Shards != 0)) | withJobLimits*byte(bit(d.hasJobLimits())) | withReplicas*byte(bit(d.Replicas != 0)) |
-		withAMQP*byte(bit(d.HasAMQP())) | withExtension*byte(bit(d.extensionBits() != 0))
+	return withAtomicSet*byte(wire.Bit(d.AtomicSet != "")) | withStatus*byte(wire.Bit(d.Status != StatusMemory{})) |
+		withShards*byte(wire.Bit(d.Shards != 0)) | withJobLimits*byte(wire.Bit(d.hasJobLimits())) |
+		withReplicas*byte(wire.Bit(d.Replicas != 0)) |
+		withAMQP*byte(wire.Bit(d.HasAMQP())) | withExtension*byte(wire.Bit(d.extensionBits() != 0))
 }
 
 // Extended reports whether d has fields that the first layouts of a snapshot cannot hold. A snapshot with such a queue says so in its
@@ -253,13 +254,13 @@ func (d *Settings) flags() [5]*bool {
 
 func (d *Settings) flagBits() (bits byte) {
 	for i, set := range d.flags() {
-		bits |= byte(bit(*set)) << i
+		bits |= byte(wire.Bit(*set)) << i
 	}
 	return bits
 }
 
 func (d *Settings) extensionBits() byte {
-	return d.flagBits() | withTagged*byte(bit(d.HasTagged())) | withGroupMaxMessages*byte(bit(d.GroupMaxMessages != 0))
+	return d.flagBits() | withTagged*byte(wire.Bit(d.HasTagged())) | withGroupMaxMessages*byte(wire.Bit(d.GroupMaxMessages != 0))
 }
 
 func (d *Settings) appendExtension(dst []byte) []byte {

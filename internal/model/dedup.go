@@ -88,7 +88,7 @@ func (d Dedup) WithDefaults() Dedup {
 // AppendTo appends d as a part of the settings of a queue.
 func (d Dedup) AppendTo(dst []byte) []byte {
 	dst = wire.AppendVarint(dst, int64(d.Window))
-	dst = append(dst, byte(bit(d.UntilDone)|bit(d.UntilStarted)<<1), byte(d.OnDuplicate))
+	dst = append(dst, byte(wire.Bit(d.UntilDone)|wire.Bit(d.UntilStarted)<<1), byte(d.OnDuplicate))
 	return wire.AppendVarint(dst, int64(d.MaxIDs))
 }
 

@@ -50,7 +50,7 @@ func (c Change) AppendTo(dst []byte, at Instant) []byte {
 	dst = append(dst, byte(c.Position.State), c.Position.Level)
 	dst = wire.AppendVarint(dst, int64(c.Position.At))
 	dst = wire.AppendUvarint(dst, uint64(uint32(c.Position.Slot)))
-	dst = append(dst, c.Priority|byte(bit(c.Abort)))
+	dst = append(dst, c.Priority|byte(wire.Bit(c.Abort)))
 	return wire.AppendUvarint(dst, uint64(c.Ref)|uint64(c.To)|uint64(c.Due))
 }
 

@@ -15,11 +15,3 @@ func DecodeUint32(r *wire.Reader) uint32 {
 	}
 	return uint32(v)
 }
-
-// bit returns 1 for true and 0 for false.
-func bit(set bool) uint64 {
-	if set {
-		return 1
-	}
-	return 0
-}

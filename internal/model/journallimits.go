@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // The limits of a journal, which package durable documents. Logs depend on these values.
@@ -161,8 +162,8 @@ func (j Journal) Valid() bool {
 		if e.Kind < EntryStep || e.Kind > lastEntryKind || e.Name == "" || !e.validValue() || !used[class].within(class) {
 			return false
 		}
-		length += entryHeaderBytes + len(e.Name) + len(e.Value) + longValueBytes*int(bit(len(e.Value) >= longValue))
-		pending += int(bit(e.Kind.Pending()))
+		length += entryHeaderBytes + len(e.Name) + len(e.Value) + longValueBytes*int(wire.Bit(len(e.Value) >= longValue))
+		pending += int(wire.Bit(e.Kind.Pending()))
 	}
 	return length == len(j) && pending <= 1
 }

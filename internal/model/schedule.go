@@ -173,7 +173,7 @@ func (d Schedule) AppendTo(dst []byte) []byte {
 	dst = wire.AppendString(dst, d.Cron)
 	dst = wire.AppendVarint(dst, int64(d.Every))
 	dst = wire.AppendString(dst, d.TimeZone)
-	dst = append(dst, byte(d.CatchUp)|withSkipIfUnfinished*byte(bit(d.SkipIfUnfinished)))
+	dst = append(dst, byte(d.CatchUp)|withSkipIfUnfinished*byte(wire.Bit(d.SkipIfUnfinished)))
 	return wire.AppendBytes(dst, AppendMessage(nil, &d.Message, MessageID{}, nil))
 }
 

@@ -69,7 +69,7 @@ const (
 )
 
 func (c *ScheduleControl) flags() byte {
-	return withPaused*byte(bit(c.Paused)) | withConfirmedJobs*byte(bit(len(c.ConfirmedJobs) > 0))
+	return withPaused*byte(wire.Bit(c.Paused)) | withConfirmedJobs*byte(wire.Bit(len(c.ConfirmedJobs) > 0))
 }
 
 // AppendTo appends c as a snapshot holds it.

@@ -31,6 +31,14 @@ func WasReset(before, now Instant) bool {
 	return before < MinPlausibleTime && now >= MinPlausibleTime && time.Duration(now-before) > 30*24*time.Hour
 }
 
+// Earlier returns the earlier of two times, of which 0 stands for never.
+func Earlier(a, b Instant) Instant {
+	if a == 0 || b != 0 && b < a {
+		return b
+	}
+	return a
+}
+
 // Near reports whether two times differ by at most slack.
 func Near(a, b Instant, slack time.Duration) bool { return time.Duration(a-b).Abs() <= slack }
 

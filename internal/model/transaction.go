@@ -56,7 +56,7 @@ func AppendTransaction(dst []byte, ack *Settle, again []Republished, parts [][]b
 		if len(again) > 0 {
 			kind = ackRepublishes
 		}
-		dst = append(dst, kind|ackHasResult*byte(bit(ack.Result != "")))
+		dst = append(dst, kind|ackHasResult*byte(wire.Bit(ack.Result != "")))
 		dst = wire.AppendUvarint(dst, uint64(ack.Queue))
 		dst = wire.AppendUvarint(dst, uint64(ack.Consumer))
 		dst = wire.AppendUvarint(dst, ack.Tag)

@@ -63,7 +63,7 @@ func parseEntryName(name string) uint64 {
 }
 
 func (e *entry) encode() []byte {
-	b := appendUvarints([]byte(leaseMagic), e.Number, e.Nonce, e.Holder, e.Next, e.Chain)
+	b := wire.AppendUvarints([]byte(leaseMagic), e.Number, e.Nonce, e.Holder, e.Next, e.Chain)
 	b = wire.AppendBool(b, e.Released)
 	sum := sha256.Sum256(b)
 	return append(b, sum[:]...)

@@ -116,13 +116,6 @@ func parseLinkName(name string) (number uint64, ok bool) {
 	return number, err == nil && number > 0 && number < 1<<62 && name == LinkName(number)
 }
 
-func appendUvarints(dst []byte, values ...uint64) []byte {
-	for _, v := range values {
-		dst = wire.AppendUvarint(dst, v)
-	}
-	return dst
-}
-
 func readUvarints(r *wire.Reader, into ...*uint64) {
 	for _, v := range into {
 		*v = r.Uvarint()
@@ -130,7 +123,7 @@ func readUvarints(r *wire.Reader, into ...*uint64) {
 }
 
 func appendCursor(dst []byte, c logcopy.Cursor) []byte {
-	return appendUvarints(dst, uint64(c.Segment), uint64(c.Offset), c.Next)
+	return wire.AppendUvarints(dst, uint64(c.Segment), uint64(c.Offset), c.Next)
 }
 
 func readCursor(r *wire.Reader) logcopy.Cursor {
@@ -141,12 +134,12 @@ func readCursor(r *wire.Reader) logcopy.Cursor {
 func (l *link) encode() []byte {
 	b := make([]byte, 0, 256+len(l.Label)+len(l.records))
 	b = append(append(b, linkMagic...), linkVersion)
-	b = appendUvarints(b, uint64(l.Flags), l.Number, l.Run)
+	b = wire.AppendUvarints(b, uint64(l.Flags), l.Number, l.Run)
 	if !l.is(isClaim) {
-		b = appendUvarints(b, l.Chain, l.Opened, l.Floor, l.Good, l.Weight)
+		b = wire.AppendUvarints(b, l.Chain, l.Opened, l.Floor, l.Good, l.Weight)
 		b = wire.AppendVarint(b, l.Time.UnixNano())
 		b = appendCursor(appendCursor(b, l.From), l.End)
-		b = appendUvarints(b, l.Base.Number, l.Base.ID, l.Base.Parts, l.Base.Bytes, l.Base.First)
+		b = wire.AppendUvarints(b, l.Base.Number, l.Base.ID, l.Base.Parts, l.Base.Bytes, l.Base.First)
 		b = wire.AppendVarint(appendCursor(b, l.Base.Mark), l.Base.Time.UnixNano())
 		b = wire.AppendBytes(append(b, l.Before[:]...), l.Label)
 		b = append(b, l.records...)

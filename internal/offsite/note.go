@@ -40,10 +40,10 @@ const (
 )
 
 func (n *note) encode() []byte {
-	b := appendUvarints([]byte{noteVersion}, n.Chain, n.Number, n.Shared, n.Closed, n.Repairs)
+	b := wire.AppendUvarints([]byte{noteVersion}, n.Chain, n.Number, n.Shared, n.Closed, n.Repairs)
 	b = wire.AppendBool(wire.AppendBool(b, n.Waited), n.Past)
 	b = wire.AppendUvarint(append(b, n.Restored[:]...), uint64(len(n.Runs)))
-	b = appendUvarints(b, n.Runs...)
+	b = wire.AppendUvarints(b, n.Runs...)
 	b = append(b, make([]byte, noteBytes-sha256.Size-len(b))...)
 	sum := sha256.Sum256(b)
 	return append(b, sum[:]...)

@@ -26,6 +26,14 @@ func AppendUint64(dst []byte, v uint64) []byte { return binary.LittleEndian.Appe
 // AppendUvarint appends v in one to ten bytes.
 func AppendUvarint(dst []byte, v uint64) []byte { return binary.AppendUvarint(dst, v) }
 
+// AppendUvarints appends each value as [AppendUvarint] does, without a count.
+func AppendUvarints(dst []byte, values ...uint64) []byte {
+	for _, v := range values {
+		dst = AppendUvarint(dst, v)
+	}
+	return dst
+}
+
 // AppendVarint appends v in one to ten bytes, small magnitudes shortest.
 func AppendVarint(dst []byte, v int64) []byte { return binary.AppendVarint(dst, v) }
 
@@ -48,6 +56,14 @@ func AppendBool(dst []byte, v bool) []byte {
 		return append(dst, 1)
 	}
 	return append(dst, 0)
+}
+
+// Bit returns 1 for true and 0 for false.
+func Bit(set bool) uint64 {
+	if set {
+		return 1
+	}
+	return 0
 }
 
 // UvarintLen is the number of bytes that [AppendUvarint] appends for v.

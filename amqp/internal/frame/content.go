@@ -2,6 +2,8 @@ package frame
 
 import (
 	"encoding/binary"
+
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpprop"
 )
 
 // The payload of a content header is:
@@ -122,7 +124,7 @@ func (p *Properties) Append(dst []byte) []byte {
 }
 
 // Number returns DeliveryMode, Priority or Timestamp, or 0 if it is absent.
-func (p *Properties) Number(i Property) uint64 { return numberOf(p[i]) }
+func (p *Properties) Number(i Property) uint64 { return amqpprop.Number(p[i]) }
 
 // SetNumber sets DeliveryMode, Priority or Timestamp.
 func (p *Properties) SetNumber(i Property, n uint64) { p[i] = appendNumber(nil, n, int(fixedBytes[i])) }

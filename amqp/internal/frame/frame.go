@@ -12,6 +12,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpprop"
 )
 
 // Protocol is what a client sends first, and what a server answers to any other greeting.
@@ -107,20 +109,13 @@ func (c *cursor) take(n uint64) []byte {
 }
 
 // number reads an unsigned integer of that many bytes.
-func (c *cursor) number(bytes uint64) uint64 { return numberOf(c.take(bytes)) }
+func (c *cursor) number(bytes uint64) uint64 { return amqpprop.Number(c.take(bytes)) }
 
 // sized reads a length prefix of lengthBytes, and then that many bytes.
 func (c *cursor) sized(lengthBytes uint64) []byte { return c.take(c.number(lengthBytes)) }
 
 // exact reports whether the reads have consumed the whole payload and no more.
 func (c *cursor) exact() bool { return !c.short && len(c.rest) == 0 }
-
-func numberOf(b []byte) (n uint64) {
-	for _, x := range b {
-		n = n<<8 | uint64(x)
-	}
-	return n
-}
 
 func appendNumber(dst []byte, n uint64, bytes int) []byte {
 	for i := bytes - 1; i >= 0; i-- {

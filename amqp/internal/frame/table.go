@@ -3,6 +3,8 @@ package frame
 import (
 	"iter"
 	"math"
+
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpprop"
 )
 
 // MaxDepth limits the nesting of tables and arrays. The outermost table counts as one.
@@ -121,10 +123,10 @@ func (v Value) appendTo(dst []byte) []byte {
 func (v Value) Int() (int64, bool) {
 	switch v.Type {
 	case 'B', 'u', 'i':
-		return int64(numberOf(v.Data)), true
+		return int64(amqpprop.Number(v.Data)), true
 	case 'b', 's', 'I', 'l', 'L':
 		unused := 64 - 8*len(v.Data)
-		return int64(numberOf(v.Data)) << unused >> unused, true
+		return int64(amqpprop.Number(v.Data)) << unused >> unused, true
 	}
 	return 0, false
 }
@@ -133,9 +135,9 @@ func (v Value) Int() (int64, bool) {
 func (v Value) Float() (float64, bool) {
 	switch v.Type {
 	case 'f':
-		return float64(math.Float32frombits(uint32(numberOf(v.Data)))), true
+		return float64(math.Float32frombits(uint32(amqpprop.Number(v.Data)))), true
 	case 'd':
-		return math.Float64frombits(numberOf(v.Data)), true
+		return math.Float64frombits(amqpprop.Number(v.Data)), true
 	}
 	return 0, false
 }
@@ -145,11 +147,11 @@ func (v Value) Seconds() (int64, bool) {
 	if v.Type != 'T' {
 		return 0, false
 	}
-	return int64(numberOf(v.Data)), true
+	return int64(amqpprop.Number(v.Data)), true
 }
 
 // True reports whether v is the boolean true.
-func (v Value) True() bool { return v.Type == 't' && numberOf(v.Data) != 0 }
+func (v Value) True() bool { return v.Type == 't' && amqpprop.Number(v.Data) != 0 }
 
 // Text returns the value of a string, and "" for any other type.
 func (v Value) Text() string {

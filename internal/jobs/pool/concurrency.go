@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -99,7 +100,7 @@ func (w *Work) replaceLeftovers(start func()) {
 }
 
 // askedToStop reports whether the caller's context has ended, or the broker is shutting down.
-func (w *Work) askedToStop() bool { return w.ctx.Err() != nil || isClosed(w.Draining) }
+func (w *Work) askedToStop() bool { return w.ctx.Err() != nil || chans.IsClosed(w.Draining) }
 
 // awaitLeftovers gives the leftovers what remains of Grace and returnTimeout, unless the broker is closed.
 func (w *Work) awaitLeftovers() {

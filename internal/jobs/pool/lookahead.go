@@ -244,7 +244,7 @@ func (l *lookahead) recalledLocked(c *credit) bool {
 	if time.Duration(l.now-c.ahead.recalledAt) >= stallTimeout {
 		return true
 	}
-	if !isClosed(c.ahead.requeued) {
+	if !chans.IsClosed(c.ahead.requeued) {
 		return false
 	}
 	b, ok := c.queueState()

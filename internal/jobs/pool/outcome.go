@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -100,7 +101,7 @@ func (u *Unacked) isInterrupted(r *result, err error) bool {
 	}
 	r.stopped = w.stopped(r, err)
 	r.overran = u.ctx.overran()
-	return r.isExcused(isClosed(w.canceled))
+	return r.isExcused(chans.IsClosed(w.canceled))
 }
 
 // ExceededLimit names the timeout or the deadline that the running handler of u has exceeded, or returns "".

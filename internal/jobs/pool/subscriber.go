@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -247,7 +248,7 @@ func (s *Subscriber) Err() error {
 	switch {
 	case err == nil || !s.resumes.Load():
 		return err
-	case s.outlasts(err) && !isClosed(s.done):
+	case s.outlasts(err) && !chans.IsClosed(s.done):
 		return nil
 	}
 	<-s.done // resume is about to return

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
 )
 
@@ -23,16 +24,16 @@ func (w *Work) caughtUp() bool {
 	if slices.ContainsFunc(w.followers, func(f *follower) bool { return !f.caughtUp() }) {
 		return false
 	}
-	if isClosed(w.canceled) {
+	if chans.IsClosed(w.canceled) {
 		return w.testClock.returnTimeoutSet.Load() && w.testClock.waited.Load()
 	}
-	return w.testClock.graceSet.Load() || w.intake.Err() == nil && !isClosed(w.Draining)
+	return w.testClock.graceSet.Load() || w.intake.Err() == nil && !chans.IsClosed(w.Draining)
 }
 
 // awaitCanceledHandlers holds a TestClock back until the canceled handlers have returned, at most once and for returnTimeout of real time.
 // Otherwise the timeout could pass before a handler is even scheduled, and the Work would report that it still runs.
 func (w *Work) awaitCanceledHandlers() (done bool) {
-	if !isClosed(w.canceled) || w.testClock.waited.Load() {
+	if !chans.IsClosed(w.canceled) || w.testClock.waited.Load() {
 		return true
 	}
 	system := clock.New(nil, nil)

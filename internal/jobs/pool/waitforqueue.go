@@ -68,7 +68,7 @@ func (f *follower) run() {
 		err := f.rejoin()
 		w.awaited.Remove(name)
 		if err != nil {
-			if w.intake.Err() == nil && !isClosed(w.Draining) {
+			if w.intake.Err() == nil && !chans.IsClosed(w.Draining) {
 				w.fail(err)
 			}
 			return
@@ -121,11 +121,11 @@ func (f *follower) backOff(id model.QueueID) {
 // attaching for any time, and a TestClock does not wait for those.
 func (f *follower) caughtUp() bool {
 	w := f.w
-	if w.Source.Traits().Waits || w.intake.Err() != nil || isClosed(w.canceled) || f.stuck.Load() {
+	if w.Source.Traits().Waits || w.intake.Err() != nil || chans.IsClosed(w.canceled) || f.stuck.Load() {
 		return true
 	}
 	if s := f.share.Load(); s != nil {
-		return !isClosed(s.gone)
+		return !chans.IsClosed(s.gone)
 	}
 	_, err := w.Source.AwaitQueue(chans.Ended, f.queue.Name, 0)
 	return err != nil
@@ -157,7 +157,7 @@ func (w *Work) survives(sub *subscription, err error) bool {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !isClosed(s.gone) {
+	if !chans.IsClosed(s.gone) {
 		close(s.gone)
 		for _, h := range w.running {
 			if h.unacked.sub.share == s {
@@ -169,7 +169,7 @@ func (w *Work) survives(sub *subscription, err error) bool {
 }
 
 // isGone reports whether the queue of sub was deleted under a Work that waits for it.
-func (sub *subscription) isGone() bool { return sub.w.WaitForQueue && isClosed(sub.share.gone) }
+func (sub *subscription) isGone() bool { return sub.w.WaitForQueue && chans.IsClosed(sub.share.gone) }
 
 // join adds the subscriptions of s to the running Work. It returns false if intake has ended, since run may have stopped the others.
 func (w *Work) join(s *share) bool {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/jobs/collect"
@@ -205,7 +206,7 @@ func (w *Work) loop() {
 	j := &on.job // filled in place, because it is too large to be passed in registers
 	for {
 		*j = Job{} // an idle handler must not keep its last message in memory
-		if isClosed(ended) {
+		if chans.IsClosed(ended) {
 			w.stopIntake() // cancellation reaches a derived context later, and no job may start in between
 		}
 		var err error
@@ -249,7 +250,7 @@ func (w *Work) awaitStopped(sub *subscription) bool {
 	case <-stopped:
 		return true
 	case <-w.canceled:
-		return isClosed(stopped)
+		return chans.IsClosed(stopped)
 	}
 }
 
@@ -375,7 +376,7 @@ func closeAll(subs []*subscription) error {
 func (w *Work) spawn(f func()) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if isClosed(w.closing) {
+	if chans.IsClosed(w.closing) {
 		return false
 	}
 	w.spawned.Go(f)

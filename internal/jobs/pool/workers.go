@@ -131,7 +131,7 @@ func (ws *Workers) KeepRunning(ctx context.Context, w *Work) error {
 func (ws *Workers) resubscribe(ctx context.Context, before *Work) (*Work, error) {
 	for before.ctx.Err() == nil {
 		w, err := ws.newWork(ctx, before.ctx, before.Assignment, before.slots)
-		if err != nil && isClosed(ws.Draining) {
+		if err != nil && chans.IsClosed(ws.Draining) {
 			return nil, ws.Open() // nil during Shutdown, which ends this way on a node without a quorum
 		}
 		if !ws.isTransient(err) || before.ctx.Err() != nil {
@@ -184,7 +184,7 @@ func (ws *Workers) Start(ctx context.Context, a Assignment) (*Work, error) {
 
 // newWork subscribes for one session. safe is ctx, shielded. If it ends, the result is nil and no error.
 func (ws *Workers) newWork(ctx, safe context.Context, a Assignment, shared *slots) (*Work, error) {
-	if isClosed(ws.Draining) {
+	if chans.IsClosed(ws.Draining) {
 		return nil, a.Describe(ws.drained())
 	}
 	w := &Work{
@@ -196,7 +196,7 @@ func (ws *Workers) newWork(ctx, safe context.Context, a Assignment, shared *slot
 	subscribing, end := ws.untilDraining(safe)
 	err := w.subscribe(subscribing)
 	end()
-	if err != nil && isClosed(ws.Draining) {
+	if err != nil && chans.IsClosed(ws.Draining) {
 		err = a.Describe(ws.drained())
 	}
 	if err != nil {
@@ -282,7 +282,7 @@ func describeQueues(names []string) string {
 func (ws *Workers) add() bool {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	if isClosed(ws.Draining) {
+	if chans.IsClosed(ws.Draining) {
 		return false
 	}
 	ws.n++
@@ -303,7 +303,7 @@ func (ws *Workers) remove() {
 func (ws *Workers) Drain() {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	if !isClosed(ws.Draining) {
+	if !chans.IsClosed(ws.Draining) {
 		close(ws.Draining)
 	}
 }
@@ -332,13 +332,4 @@ func (ws *Workers) RunOnce(ctx context.Context, a Assignment) error {
 		}
 	}
 	return a.Describe(cmp.Or(safe.Err(), backend.ErrEmpty))
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }

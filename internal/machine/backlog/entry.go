@@ -61,7 +61,7 @@ func AppendEntry(dst []byte, e *Entry) []byte {
 	dst = wire.AppendUvarint(dst, uint64(e.Ref))
 	dst = wire.AppendVarint(dst, int64(e.Arrived))
 	dst = wire.AppendUvarint(dst, uint64(e.Size))
-	dst = wire.AppendUvarint(dst, uint64(e.Deliveries)<<2|bit(e.Part != 0)<<1|bit(e.HasOptional))
+	dst = wire.AppendUvarint(dst, uint64(e.Deliveries)<<2|wire.Bit(e.Part != 0)<<1|wire.Bit(e.HasOptional))
 	if e.Part != 0 {
 		dst = wire.AppendUvarint(dst, uint64(e.Part))
 	}
@@ -96,10 +96,3 @@ func DecodeEntry(r *wire.Reader, levels int) Entry {
 
 // SmallestEntry is the least number of bytes of an entry in a snapshot.
 const SmallestEntry = 7
-
-func bit(set bool) uint64 {
-	if set {
-		return 1
-	}
-	return 0
-}

@@ -4,6 +4,7 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // MakeTrees allocates the trees that x would otherwise allocate for its first id, so that a rebuild can follow them.
@@ -99,12 +100,12 @@ func (n *nextIDs) add(id ID) {
 	if n.kept.Len() > n.limit {
 		out := n.kept.evictionCandidate()
 		n.kept.Remove(out.Number)
-		btree.ReplaceOrInsert(n.over[bit(out.Generated)], out)
+		btree.ReplaceOrInsert(n.over[wire.Bit(out.Generated)], out)
 	}
 }
 
 func (n *nextIDs) remove(id ID) {
-	btree.Delete(n.over[bit(id.Generated)], id)
+	btree.Delete(n.over[wire.Bit(id.Generated)], id)
 	n.kept.Remove(id.Number)
 	for _, over := range n.over {
 		if n.kept.Len() < n.limit && btree.Len(over) > 0 {

@@ -60,7 +60,9 @@ func (x *Index) Decode(r *wire.Reader, next uint64, limit int, expires, ruled bo
 }
 
 func (id ID) pack() (btree.Columns, string) {
-	return btree.Columns{id.Number, id.Key.High, id.Key.Low, uint64(id.Until), uint64(id.ReadyAt), id.CurrentSeq, bit(id.Generated)}, ""
+	return btree.Columns{
+		id.Number, id.Key.High, id.Key.Low, uint64(id.Until), uint64(id.ReadyAt), id.CurrentSeq, wire.Bit(id.Generated),
+	}, ""
 }
 
 func unpackID(c btree.Columns, _ string) ID {
@@ -80,11 +82,4 @@ func unpackKeyed(c btree.Columns, _ string) keyed {
 func restoreKeys(index *btree.Tree[keyed], keys []keyed) bool {
 	trees.VisitSorted(keys, func(k *keyed) uint64 { return k.key.High }, func(k *keyed) { btree.ReplaceOrInsert(index, *k) })
 	return btree.Len(index) == len(keys)
-}
-
-func bit(set bool) uint64 {
-	if set {
-		return 1
-	}
-	return 0
 }

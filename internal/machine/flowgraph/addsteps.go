@@ -174,13 +174,13 @@ func (g *Graph) insert(f *flow, n *model.NewStep, message StepMessage, parent mo
 	}
 	if !f.IsCallback(s.key) {
 		f.counts[model.StepWaiting]++
-		f.unfinished += uint32(bit(parent == 0))
+		f.unfinished += uint32(wire.Bit(parent == 0))
 	}
 	f.added++
 	f.bytes += int64(stepBytes + s.details.bytes())
 	g.home.outboxTo(s.queue).users++
 	g.countWaiters(s.queue, 1)
-	f.readers += uint32(bit(s.mayAskForResults(f)))
+	f.readers += uint32(wire.Bit(s.mayAskForResults(f)))
 	if h.waits == 0 && !f.IsCallback(s.key) {
 		g.release(f, s, message)
 		return
@@ -192,7 +192,7 @@ func (g *Graph) insert(f *flow, n *model.NewStep, message StepMessage, parent mo
 // addEdge makes the step of h, which has that order, wait for another. The caller stores h.
 func (g *Graph) addEdge(h *heldStep, from model.StepKey, order uint32, inner bool) {
 	_, twice := btree.ReplaceOrInsert(g.edges, edge{stepID{h.flow, from}, h.key, order, inner})
-	h.waits += uint32(bit(!twice))
+	h.waits += uint32(wire.Bit(!twice))
 }
 
 // ErrStale is the error of Add if the addition was made for another run of its flow, or was compared with other steps than the flow has.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // Once a step has died or was cancelled, its job can be in many places: dying in its queue, in several dead-letter queues, replayed, or on
@@ -48,7 +49,7 @@ func (a jobCopy) before(b jobCopy) bool {
 	if a.stepID != b.stepID {
 		return a.stepID.before(b.stepID)
 	}
-	byHandler := cmp.Compare(bit(a.kind == copyHandler), bit(b.kind == copyHandler))
+	byHandler := cmp.Compare(wire.Bit(a.kind == copyHandler), wire.Bit(b.kind == copyHandler))
 	return cmp.Or(cmp.Compare(a.queue, b.queue), cmp.Compare(a.number, b.number), byHandler) < 0
 }
 
@@ -86,12 +87,12 @@ func (g *Graph) putCopy(f *flow, c jobCopy) bool {
 	}
 	if had, ok := btree.ReplaceOrInsert(g.copies, c); ok {
 		f.countCopy(&had, -1)
-		o.waiters -= int32(bit(had.kind == copySaved))
+		o.waiters -= int32(wire.Bit(had.kind == copySaved))
 	} else {
 		o.copies++
 	}
 	f.countCopy(&c, 1)
-	o.waiters += int32(bit(c.kind == copySaved))
+	o.waiters += int32(wire.Bit(c.kind == copySaved))
 	return true
 }
 
@@ -99,7 +100,7 @@ func (g *Graph) removeCopy(f *flow, c jobCopy) {
 	if had, ok := btree.Delete(g.copies, c); ok {
 		f.countCopy(&had, -1)
 		g.home.outboxTo(c.queue).copies--
-		g.countWaiters(c.queue, -int32(bit(had.kind == copySaved)))
+		g.countWaiters(c.queue, -int32(wire.Bit(had.kind == copySaved)))
 	}
 }
 

@@ -94,7 +94,7 @@ func decodeQueues(text string) []model.QueueID {
 type Fence struct{ Source, Seen uint64 }
 
 // SetFence stores f in an event that reports a loss.
-func (n *Event) SetFence(f Fence) { n.Text = string(appendNumbers(nil, f.Source, f.Seen)) }
+func (n *Event) SetFence(f Fence) { n.Text = string(wire.AppendUvarints(nil, f.Source, f.Seen)) }
 
 // Fence returns what SetFence has stored, for the probe that follows such an event.
 func (n *Event) Fence() (_ Fence, ok bool) {
@@ -116,7 +116,7 @@ func (n *Event) appendTo(dst []byte) []byte {
 	dst = wire.AppendString(wire.AppendUvarint(wire.AppendString(dst, n.Text), uint64(n.Message.Delay)), n.Message.Kind)
 	if n.tracked() {
 		dst = append(wire.AppendBool(wire.AppendBool(dst, n.Keep), n.Running), byte(n.Outcome), byte(n.Loss))
-		dst = appendNumbers(dst, uint64(n.Rank), n.Number, uint64(n.Message.Size))
+		dst = wire.AppendUvarints(dst, uint64(n.Rank), n.Number, uint64(n.Message.Size))
 	}
 	return dst
 }

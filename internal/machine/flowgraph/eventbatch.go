@@ -63,7 +63,7 @@ func (p *EventBatch) AppendTo(dst []byte, at model.Instant, c model.Receipt, par
 // AppendLocal appends a CmdLocalEvents: from, to, count and the events. It carries a batch between the log of a single process and a
 // transient queue. Those end together, so the batch needs no receipt, and it holds no message, since no step is in such a queue.
 func (p *EventBatch) AppendLocal(dst []byte, at model.Instant) []byte {
-	dst = appendNumbers(model.AppendHeader(dst, model.CmdLocalEvents, at), uint64(p.From), uint64(p.To), uint64(len(p.events)))
+	dst = wire.AppendUvarints(model.AppendHeader(dst, model.CmdLocalEvents, at), uint64(p.From), uint64(p.To), uint64(len(p.events)))
 	for i := range p.events {
 		dst = p.events[i].appendTo(dst)
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // Check panics if an invariant of the graph or the links does not hold. alive reports whether the message with a number is ready, delayed
@@ -36,7 +37,7 @@ func (s *State) CheckLetters(present func(number uint64) bool) {
 	for x := range btree.All(l.all) {
 		invariant.Check(x.number >= l.from && x.number < l.below || present(x.number), "letters 1: %+v is gone", x)
 		invariant.Check(btree.Has(l.wanted, x) == (x.target != 0), "letters 2: %+v", x)
-		wanted += int(bit(x.target != 0))
+		wanted += int(wire.Bit(x.target != 0))
 	}
 	invariant.Check(wanted == btree.Len(l.wanted), "letters 2: %d are listed, %d are wanted", btree.Len(l.wanted), wanted)
 }
@@ -79,9 +80,9 @@ func (g *Graph) check() {
 		invariant.Check(want.asked == f.asked && want.readers == f.readers, "graph 1: %+v, counted %+v", f.trimState, want.trimState)
 		running.replace(&flow{}, &f)
 		if f.phase == flowOpen {
-			opens += int(bit(btree.Has(g.opens, f.timer())))
+			opens += int(wire.Bit(btree.Has(g.opens, f.timer())))
 		} else if f.phase == flowEnded {
-			ends = ends + int(bit(btree.Has(g.ends, f.timer())))
+			ends = ends + int(wire.Bit(btree.Has(g.ends, f.timer())))
 			ended = ended + f.bytes
 		}
 	}
@@ -102,7 +103,7 @@ func (g *Graph) check() {
 	known := 0
 	for _, o := range g.home.outboxes {
 		invariant.Check(o.users == users[o.to], "graph 4: queue %d has %d steps, counted %d", o.to, o.users, users[o.to])
-		known += int(bit(o.users > 0))
+		known += int(wire.Bit(o.users > 0))
 	}
 	invariant.Check(known == len(users), "graph 4: a queue has steps and no outbox")
 }

@@ -3,6 +3,7 @@ package flowgraph
 import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // A failed flow keeps the jobs of the steps that it has cancelled. The graph has those that had not reached their queues, and the queues
@@ -131,7 +132,7 @@ func (g *Graph) removeBlocker(f *flow, s *step) {
 	for _, lost := range [...]bool{true, false} {
 		if _, ok := btree.Delete(g.blockers, blocker{stepID: s.stepID, lost: lost}); ok {
 			g.countBlocker(f, s.queue, -1)
-			g.countWaiters(s.queue, -int32(bit(!lost)))
+			g.countWaiters(s.queue, -int32(wire.Bit(!lost)))
 		}
 	}
 }
@@ -150,6 +151,6 @@ func (g *Graph) updateBlocker(f *flow, s *step) {
 	if lost || !kept || s.state == model.StepFailed {
 		btree.ReplaceOrInsert(g.blockers, blocker{s.stepID, s.queue, lost})
 		g.countBlocker(f, s.queue, 1)
-		g.countWaiters(s.queue, int32(bit(!lost)))
+		g.countWaiters(s.queue, int32(wire.Bit(!lost)))
 	}
 }

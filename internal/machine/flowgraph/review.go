@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // The events about the copies of a job come in any order. So an event only updates the records, and review then derives from the records
@@ -185,8 +186,8 @@ func (g *Graph) reviewAwaited(f *flow, s step) {
 
 // byPreference orders the dead letters and saved jobs of a step, with the one for a retry last.
 func byPreference(a, b jobCopy) int {
-	return cmp.Or(cmp.Compare(bit(a.kind == copySaved), bit(b.kind == copySaved)), cmp.Compare(a.value, b.value),
-		cmp.Compare(bit(a.kind == copyLetter), bit(b.kind == copyLetter)))
+	return cmp.Or(cmp.Compare(wire.Bit(a.kind == copySaved), wire.Bit(b.kind == copySaved)), cmp.Compare(a.value, b.value),
+		cmp.Compare(wire.Bit(a.kind == copyLetter), wire.Bit(b.kind == copyLetter)))
 }
 
 // reviewIdle is review for a step that is waiting or has ended.

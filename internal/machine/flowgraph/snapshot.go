@@ -62,13 +62,6 @@ func writeSlice[T any](w *writer, s []T, one func([]byte, T) []byte) {
 	writeList(w, len(s), slices.Values(s), one)
 }
 
-func appendNumbers(dst []byte, numbers ...uint64) []byte {
-	for _, n := range numbers {
-		dst = wire.AppendUvarint(dst, n)
-	}
-	return dst
-}
-
 // writer is where a view of a State is written.
 type writer struct {
 	buf   *[]byte
@@ -99,18 +92,18 @@ func (s *State) View() func(buf *[]byte, room func() bool, moved func(logapi.Ref
 	}
 	return func(buf *[]byte, room func() bool, moved func(logapi.Ref) logapi.Ref) {
 		w := &writer{buf: buf, room: room, moved: moved, extended: extended}
-		*w.buf = appendNumbers(*w.buf, batches, uint64(len(outboxes)))
+		*w.buf = wire.AppendUvarints(*w.buf, batches, uint64(len(outboxes)))
 		for _, o := range outboxes {
-			*w.buf = appendNumbers(*w.buf, uint64(o.to), bit(o.lost), o.number)
+			*w.buf = wire.AppendUvarints(*w.buf, uint64(o.to), wire.Bit(o.lost), o.number)
 			writeSlice(w, o.batch, w.appendEvent)
 			writeSlice(w, o.waiting, w.appendEvent)
 		}
 		writeTree(w, links, func(b []byte, x link) []byte {
-			b = wire.AppendBool(x.flow.AppendTo(appendNumbers(b, x.first, x.live, uint64(x.step))), x.replayed)
-			return w.appendExtension(b, bit(x.keep))
+			b = wire.AppendBool(x.flow.AppendTo(wire.AppendUvarints(b, x.first, x.live, uint64(x.step))), x.replayed)
+			return w.appendExtension(b, wire.Bit(x.keep))
 		})
 		writeSlice(w, sweeps, func(b []byte, s sweep) []byte {
-			return w.appendExtension(appendNumbers(s.flow.AppendTo(b), s.from, s.below), bit(s.keep), bit(s.confirm))
+			return w.appendExtension(wire.AppendUvarints(s.flow.AppendTo(b), s.from, s.below), wire.Bit(s.keep), wire.Bit(s.confirm))
 		})
 		if extended {
 			writeRecovery(w)
@@ -126,11 +119,11 @@ func (w *writer) appendExtension(dst []byte, numbers ...uint64) []byte {
 	if !w.extended {
 		return dst
 	}
-	return appendNumbers(dst, numbers...)
+	return wire.AppendUvarints(dst, numbers...)
 }
 
 func (w *writer) appendHeld(dst []byte, h heldStep) []byte {
-	dst = w.appendExtension(h.appendTo(dst), bit(h.exists()))
+	dst = w.appendExtension(h.appendTo(dst), wire.Bit(h.exists()))
 	if !h.exists() {
 		return dst
 	}
@@ -177,7 +170,7 @@ func (m *StepMessage) decode(r *wire.Reader, keep func(logapi.Ref)) {
 	}
 }
 
-func (a stepID) appendTo(dst []byte) []byte { return appendNumbers(dst, a.flow, uint64(a.key)) }
+func (a stepID) appendTo(dst []byte) []byte { return wire.AppendUvarints(dst, a.flow, uint64(a.key)) }
 
 func decodeStepID(r *wire.Reader) stepID { return stepID{r.Uvarint(), model.StepKey(r.Uvarint())} }
 
@@ -191,7 +184,8 @@ func (g *Graph) write(w *writer) {
 		b = append(wire.AppendString(wire.AppendString(wire.AppendUvarint(b, f.number), f.id), f.Name), byte(f.Policy))
 		b = wire.AppendVarint(wire.AppendUvarint(wire.AppendVarint(b, int64(f.Retention)), f.Digest), f.run)
 		b = wire.AppendVarint(wire.AppendVarint(b, int64(f.began)), int64(f.at))
-		b = appendNumbers(append(b, byte(f.phase)), bit(f.stopping), bit(f.cancelled), bit(f.failed), uint64(f.unfinished))
+		b = append(b, byte(f.phase))
+		b = wire.AppendUvarints(b, wire.Bit(f.stopping), wire.Bit(f.cancelled), wire.Bit(f.failed), uint64(f.unfinished))
 		b = model.AppendTargets(b, f.queues)
 		if checked {
 			b = f.trimState.appendTo(wire.AppendUint64(b, f.sum))
@@ -202,10 +196,11 @@ func (g *Graph) write(w *writer) {
 		return b
 	})
 	writeTree(w, g.steps, func(b []byte, s step) []byte {
-		b = appendNumbers(s.appendTo(b), uint64(s.queue), uint64(s.state), uint64(s.open), bit(s.adds), bit(s.details != nil))
+		b = s.appendTo(b)
+		b = wire.AppendUvarints(b, uint64(s.queue), uint64(s.state), uint64(s.open), wire.Bit(s.adds), wire.Bit(s.details != nil))
 		if a := s.details; a != nil {
 			b = wire.AppendString(wire.AppendString(b, a.name), a.kind)
-			b = appendNumbers(b, uint64(a.parent), uint64(a.order), uint64(len(a.after)))
+			b = wire.AppendUvarints(b, uint64(a.parent), uint64(a.order), uint64(len(a.after)))
 			for _, key := range a.after {
 				b = wire.AppendUvarint(b, uint64(key))
 			}
@@ -218,7 +213,7 @@ func (g *Graph) write(w *writer) {
 	writeTree(w, g.held, w.appendHeld)
 	writeTree(w, g.texts, func(b []byte, t stepText) []byte { return wire.AppendString(t.appendTo(b), t.text) })
 	writeTree(w, g.edges, func(b []byte, e edge) []byte {
-		return appendNumbers(e.from.appendTo(b), bit(e.toChild), uint64(e.order), uint64(e.to))
+		return wire.AppendUvarints(e.from.appendTo(b), wire.Bit(e.toChild), uint64(e.order), uint64(e.to))
 	})
 	writeSlice(w, g.tasks, func(b []byte, c task) []byte {
 		return wire.AppendUvarint(c.at.appendTo(append(b, byte(c.kind))), uint64(c.queue))
@@ -399,12 +394,12 @@ func (g *Graph) recount(f flow, unended func(model.QueueID)) (_ flow, valid bool
 		if s.flow != f.number {
 			return false
 		}
-		f.counts[s.state] += uint32(bit(!f.IsCallback(s.key)))
+		f.counts[s.state] += uint32(wire.Bit(!f.IsCallback(s.key)))
 		f.added = f.added + 1
-		f.submitted = f.submitted + uint32(bit(s.parent() == 0))
+		f.submitted = f.submitted + uint32(wire.Bit(s.parent() == 0))
 		f.bytes = f.bytes + int64(stepBytes+s.details.bytes())
 		g.countDone(&f, &s, 1)
-		f.readers += uint32(bit(s.state != model.StepDone && s.mayAskForResults(&f)))
+		f.readers += uint32(wire.Bit(s.state != model.StepDone && s.mayAskForResults(&f)))
 		if !s.state.Final() {
 			unended(s.queue)
 		}

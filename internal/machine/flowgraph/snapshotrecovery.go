@@ -30,11 +30,11 @@ func (s *State) viewQueueRecovery() func(*writer) {
 	saved, handlers := btree.Clone(s.saved), btree.Clone(s.handlers)
 	return func(w *writer) {
 		writeTree(w, all, func(b []byte, x letter) []byte {
-			return appendNumbers(x.flow.AppendTo(appendNumbers(b, x.number)), uint64(x.step), uint64(x.target), uint64(x.rank))
+			return wire.AppendUvarints(x.flow.AppendTo(wire.AppendUvarints(b, x.number)), uint64(x.step), uint64(x.target), uint64(x.rank))
 		})
-		*w.buf = appendNumbers(*w.buf, from, below)
+		*w.buf = wire.AppendUvarints(*w.buf, from, below)
 		writeTree(w, saved, func(b []byte, j SavedJob) []byte {
-			b = append(appendNumbers(b, j.Number, w.ref(j.Ref)), j.Part)
+			b = append(wire.AppendUvarints(b, j.Number, w.ref(j.Ref)), j.Part)
 			b = append(appendSize(b, j.Size, j.Overhead), j.Level)
 			b = wire.AppendVarint(wire.AppendVarint(b, int64(j.TTL)), int64(j.ReadyAt))
 			for _, text := range [...]string{j.Group, j.Retry, j.Progress, j.Label} {
@@ -43,7 +43,7 @@ func (s *State) viewQueueRecovery() func(*writer) {
 			return b
 		})
 		writeTree(w, handlers, func(b []byte, h handler) []byte {
-			return appendNumbers(h.flow.AppendTo(appendNumbers(b, uint64(h.consumer), h.tag)), uint64(h.step), h.number)
+			return wire.AppendUvarints(h.flow.AppendTo(wire.AppendUvarints(b, uint64(h.consumer), h.tag)), uint64(h.step), h.number)
 		})
 	}
 }
@@ -84,12 +84,13 @@ func (s *State) decodeQueueRecovery(r *wire.Reader, nextSeq uint64, keep func(lo
 }
 
 func (f *flow) appendRecovery(dst []byte) []byte {
-	dst = appendNumbers(dst, uint64(f.Timeout), bit(f.OnFailure), bit(f.recoverable))
+	dst = wire.AppendUvarints(dst, uint64(f.Timeout), wire.Bit(f.OnFailure), wire.Bit(f.recoverable))
 	if !f.recoverable {
 		return dst
 	}
-	dst = appendNumbers(wire.AppendVarint(dst, int64(f.deadline)), uint64(f.resumes), bit(f.expired), bit(f.incomplete))
-	dst = append(appendNumbers(dst, bit(f.stepsFailed), bit(f.resuming)+bit(f.reopening)), byte(f.wish), byte(f.closed), byte(f.fsync))
+	dst = wire.AppendUvarints(wire.AppendVarint(dst, int64(f.deadline)), uint64(f.resumes), wire.Bit(f.expired), wire.Bit(f.incomplete))
+	dst = wire.AppendUvarints(dst, wire.Bit(f.stepsFailed), wire.Bit(f.resuming)+wire.Bit(f.reopening))
+	dst = append(dst, byte(f.wish), byte(f.closed), byte(f.fsync))
 	dst = model.AppendTargets(dst, f.holders)
 	if f.reason == nil {
 		return append(dst, byte(model.CauseNone))
@@ -127,7 +128,7 @@ func (f *flow) decodeRecovery(r *wire.Reader) {
 func (g *Graph) writeRecovery(w *writer) {
 	writeTree(w, g.kept, w.appendHeld)
 	writeTree(w, g.copies, func(b []byte, c jobCopy) []byte {
-		return wire.AppendUvarint(append(appendNumbers(c.appendTo(b), uint64(c.queue), c.number), byte(c.kind)), uint64(c.value))
+		return wire.AppendUvarint(append(wire.AppendUvarints(c.appendTo(b), uint64(c.queue), c.number), byte(c.kind)), uint64(c.value))
 	})
 	writeTree(w, g.blockers, func(b []byte, x blocker) []byte { return wire.AppendBool(x.appendTo(b), x.lost) })
 }

@@ -86,14 +86,6 @@ func (s *State) Due(now model.Instant) model.Instant {
 	return due
 }
 
-// bit returns 1 for true and 0 for false.
-func bit(set bool) uint64 {
-	if set {
-		return 1
-	}
-	return 0
-}
-
 // MemoryUsage returns the memory that s takes. s may be nil.
 func (s *State) MemoryUsage() (w model.MemoryUsage) {
 	if s == nil {

@@ -3,6 +3,7 @@ package flowgraph
 import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 func (g *Graph) setState(f *flow, s *step, state model.StepState) {
@@ -12,8 +13,8 @@ func (g *Graph) setState(f *flow, s *step, state model.StepState) {
 	}
 	g.summary.moveStep(s, state)
 	if s.mayAskForResults(f) {
-		f.readers += uint32(bit(state != model.StepDone))
-		f.readers -= uint32(bit(s.state != model.StepDone))
+		f.readers += uint32(wire.Bit(state != model.StepDone))
+		f.readers -= uint32(wire.Bit(s.state != model.StepDone))
 	}
 	g.countWaiters(s.queue, awaitsQueue(state)-awaitsQueue(s.state))
 	s.state = state

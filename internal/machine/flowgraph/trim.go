@@ -38,7 +38,7 @@ const largeCandidateBytes = 64 << 10
 
 func (t *trimState) appendTo(dst []byte) []byte {
 	dst = wire.AppendVarint(dst, int64(t.progressed))
-	return appendNumbers(dst, uint64(t.forgotten), uint64(t.forgottenSubmitted), bit(t.lostResults), bit(t.trimming))
+	return wire.AppendUvarints(dst, uint64(t.forgotten), uint64(t.forgottenSubmitted), wire.Bit(t.lostResults), wire.Bit(t.trimming))
 }
 
 func decodeTrimState(r *wire.Reader) trimState {
@@ -65,7 +65,8 @@ type trimCandidate struct {
 }
 
 var newTrimCandidates = btree.Maker(func(a, b trimCandidate) bool {
-	return cmp.Or(cmp.Compare(bit(b.small), bit(a.small)), cmp.Compare(b.progressed, a.progressed), cmp.Compare(b.flow, a.flow)) < 0
+	bySize := cmp.Compare(wire.Bit(b.small), wire.Bit(a.small))
+	return cmp.Or(bySize, cmp.Compare(b.progressed, a.progressed), cmp.Compare(b.flow, a.flow)) < 0
 }, nil)
 
 // share returns what f contributes to runningFlows. The candidate is the zero value if f cannot be trimmed.
@@ -151,7 +152,7 @@ func (g *Graph) doneBytes(f *flow, s *step) (n int64) {
 	if s.open > 0 {
 		return int64(len(t.text))
 	}
-	return int64(stepBytes+s.details.bytes()+len(t.text)) + textBytes*int64(bit(hasText))
+	return int64(stepBytes+s.details.bytes()+len(t.text)) + textBytes*int64(wire.Bit(hasText))
 }
 
 // isAsked reports whether the doneBytes of s, which are n, belong to trimState.asked.
@@ -225,6 +226,6 @@ func (g *Graph) trimStep(f *flow, s *step) {
 	}
 	btree.Delete(g.steps, *s)
 	f.forgotten++
-	f.forgottenSubmitted += uint32(bit(s.parent() == 0))
+	f.forgottenSubmitted += uint32(wire.Bit(s.parent() == 0))
 	f.lostResults = f.lostResults || hadText
 }

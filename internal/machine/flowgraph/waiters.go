@@ -3,6 +3,7 @@ package flowgraph
 import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // A queue is awaited while a step may still enter it. Outbox.waiters counts the reasons for that: the steps that are waiting, dead or being
@@ -10,7 +11,7 @@ import (
 
 // awaitsQueue returns what a step in a state adds to Outbox.waiters.
 func awaitsQueue(state model.StepState) int32 {
-	return int32(bit(state != model.StepReleased && !state.Final()))
+	return int32(wire.Bit(state != model.StepReleased && !state.Final()))
 }
 
 func (g *Graph) countWaiters(queue model.QueueID, n int32) {
@@ -52,10 +53,10 @@ func (g *Graph) recountWaiters() map[model.QueueID]int32 {
 		waiters[h.Queue]++
 	}
 	for b := range btree.All(g.blockers) {
-		waiters[b.queue] += int32(bit(!b.lost))
+		waiters[b.queue] += int32(wire.Bit(!b.lost))
 	}
 	for c := range btree.All(g.copies) {
-		waiters[c.queue] += int32(bit(c.kind == copySaved))
+		waiters[c.queue] += int32(wire.Bit(c.kind == copySaved))
 	}
 	return waiters
 }

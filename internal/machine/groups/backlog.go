@@ -4,6 +4,7 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/machine/trees"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // groupBacklogs counts the backlog of each message group, and keeps the groups sorted by it. A backlog is the ready and the delayed
@@ -118,7 +119,7 @@ func (set *Set) AddDelayed(name string, e *backlog.Entry) {
 		s.capacity = max(s.capacity, len(s.withDelayed))
 	}
 	b.delayed++
-	b.blocking += uint32(bit(e.Counted))
+	b.blocking += uint32(wire.Bit(e.Counted))
 	if e.Deliveries > 0 {
 		trees.Make(&s.retries, newGroupRetries)
 		btree.ReplaceOrInsert(s.retries, groupRetry{b.name, e.Seq})
@@ -131,7 +132,7 @@ func (set *Set) RemoveDelayed(name string, e *backlog.Entry) {
 	s := set.backlogs
 	b := s.withDelayed[name]
 	b.delayed--
-	b.blocking -= uint32(bit(e.Counted))
+	b.blocking -= uint32(wire.Bit(e.Counted))
 	if e.Deliveries > 0 {
 		btree.Delete(s.retries, groupRetry{b.name, e.Seq})
 	}

@@ -3,6 +3,7 @@ package groups
 import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // One message group can be paused, and can have a concurrency and a rate of its own. That outlives the group's messages, so it is kept by
@@ -115,7 +116,7 @@ func (set *Set) putControl(c groupControl) {
 	if c.closed {
 		btree.ReplaceOrInsert(s.openings, c.opening())
 	}
-	s.paused += int(bit(c.paused)) - int(bit(had.paused))
+	s.paused += int(wire.Bit(c.paused)) - int(wire.Bit(had.paused))
 	if btree.Len(s.byName) == 0 {
 		set.controls = nil
 	}

@@ -5,6 +5,7 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // Message is a message with a GroupID.
@@ -113,7 +114,7 @@ func (set *Set) checkBacklogs(all Messages) {
 	for _, d := range all.Delayed {
 		name := d.Group
 		c := want[name]
-		want[name] = tally{c.ready, c.delayed + 1, c.blocking + int(bit(d.Counted))}
+		want[name] = tally{c.ready, c.delayed + 1, c.blocking + int(wire.Bit(d.Counted))}
 		if d.Deliveries > 0 {
 			retries++
 			invariant.Check(btree.Has(s.retries, groupRetry{name, d.Seq}), "backlogs 4: message %d is not listed", d.Seq)
@@ -127,7 +128,7 @@ func (set *Set) checkBacklogs(all Messages) {
 		invariant.Check(b.next.prev == b && b.next.rank == b.rank, "backlogs 1: the ring is broken behind group %q", b.name)
 		invariant.Check(set.backlogOf(b.name) == b && (s.withDelayed[b.name] == b) == (b.delayed > 0), "backlogs 3: group %q", b.name)
 		listed++
-		withDelayed += int(bit(b.delayed > 0))
+		withDelayed += int(wire.Bit(b.delayed > 0))
 	}
 	invariant.Check(listed == len(want) && listed == s.groups, "backlogs 1: %d groups, %d listed, %d counted", len(want), listed, s.groups)
 	invariant.Check(withDelayed == len(s.withDelayed), "backlogs 3: %d with delayed messages, not %d", withDelayed, len(s.withDelayed))
@@ -172,14 +173,14 @@ func (set *Set) checkControls(all Messages) {
 		for c := range btree.All(s.byName) {
 			invariant.Check(c.valid(), "controls 1: %+v", c)
 			invariant.Check(!c.closed || btree.Has(s.openings, c.opening()), "controls 2: %+v is not listed", c)
-			closed += int(bit(c.closed))
-			paused += int(bit(c.paused))
+			closed += int(wire.Bit(c.closed))
+			paused += int(wire.Bit(c.paused))
 		}
 		invariant.Check(closed == btree.Len(s.openings), "controls 2: %d closed, %d listed", closed, btree.Len(s.openings))
 		invariant.Check(paused == s.paused, "controls 2: %d paused, %d counted", paused, s.paused)
 	}
 	for _, e := range all.Ready {
-		pausedReady += int(bit(set.IsPaused(e.Group)))
+		pausedReady += int(wire.Bit(set.IsPaused(e.Group)))
 	}
 	invariant.Check(pausedReady == set.PausedReady(), "controls 3: %d messages are paused, %d counted", pausedReady, set.PausedReady())
 }

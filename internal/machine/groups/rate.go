@@ -103,14 +103,14 @@ func (set *Set) RefillDue() model.Instant {
 	at := set.controls.nextOpening()
 	if set.buckets != nil {
 		b, _ := btree.Min(set.buckets.byNext)
-		at = earlier(at, b.next)
+		at = model.Earlier(at, b.next)
 	}
 	return at
 }
 
 // NextOpening returns a time no later than when a rate next unblocks a group, or 0 if none blocks one.
 func (set *Set) NextOpening() model.Instant {
-	return earlier(set.buckets.nextOpening(), set.controls.nextOpening())
+	return model.Earlier(set.buckets.nextOpening(), set.controls.nextOpening())
 }
 
 // DropBuckets gives each group its full Burst, after an update of GroupRate.

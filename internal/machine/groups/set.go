@@ -101,18 +101,3 @@ func (set *Set) Shift(move func(...*model.Instant)) {
 		trees.Rewrite(&s.byName, newControls, func(c *groupControl) { move(&c.bucket.Full) })
 	}
 }
-
-func bit(set bool) uint64 {
-	if set {
-		return 1
-	}
-	return 0
-}
-
-// earlier returns the earlier of two times, of which 0 stands for never.
-func earlier(a, b model.Instant) model.Instant {
-	if a == 0 || b != 0 && b < a {
-		return b
-	}
-	return a
-}

@@ -40,9 +40,7 @@ func (s *order) head(dst []byte) []byte {
 	}
 	dst = wire.AppendUvarint(dst, uint64(btree.Len(s.positions)))
 	dst = wire.AppendUvarint(dst, s.turn)
-	for _, turn := range s.ungroupedTurns {
-		dst = wire.AppendUvarint(dst, turn)
-	}
+	dst = wire.AppendUvarints(dst, s.ungroupedTurns...)
 	return dst
 }
 

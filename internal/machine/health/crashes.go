@@ -99,7 +99,7 @@ func (t *Crashes) Decode(r *wire.Reader) {
 func (t *Crashes) Check() {
 	suspects := 0
 	for x := range btree.All(t.all) {
-		suspects += int(bit(x.crashes >= model.SuspectCrashes))
+		suspects += int(wire.Bit(x.crashes >= model.SuspectCrashes))
 	}
 	invariant.Check(suspects == t.Suspects(), "queue 24: %d suspects, %d are listed", suspects, t.Suspects())
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // failureRate decides whether most jobs of a queue fail. It counts outcomes in rounds. A round begins with a failure, and ends when it has
@@ -44,7 +45,7 @@ func (o *outcomes) addFailure(now model.Instant, first bool, succeededAt model.I
 		o.unproven = succeededAt == 0 || now-succeededAt > model.Instant(time.Hour)
 	}
 	o.failures++
-	o.firstFailures += int(bit(first))
+	o.firstFailures += int(wire.Bit(first))
 }
 
 // mostlyFailures has a margin, or a queue in which every job needs exactly one retry would be judged by chance.
@@ -98,7 +99,7 @@ func (f *failureRate) addSuccess(now model.Instant, firstTry bool) {
 	}
 	f.judge(now)
 	f.round.successes++
-	f.round.firstTrySuccesses += int(bit(firstTry))
+	f.round.firstTrySuccesses += int(wire.Bit(firstTry))
 	f.streak = outcomes{}
 	f.succeeded = true
 }
@@ -111,11 +112,4 @@ func (f failureRate) failingSince(now model.Instant) model.Instant {
 		return 0
 	}
 	return f.since
-}
-
-func bit(set bool) uint64 {
-	if set {
-		return 1
-	}
-	return 0
 }

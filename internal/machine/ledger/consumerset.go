@@ -320,11 +320,3 @@ func bit(set bool) uint64 {
 	}
 	return 0
 }
-
-// earlier returns the earlier of two times, of which 0 stands for never.
-func earlier(a, b model.Instant) model.Instant {
-	if a == 0 || b != 0 && b < a {
-		return b
-	}
-	return a
-}

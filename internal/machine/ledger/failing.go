@@ -143,7 +143,7 @@ func (r *ConsumerSet) EndRests(now model.Instant) {
 func (r *ConsumerSet) findFirstRestEnd() {
 	r.firstRestEnd = 0
 	for _, c := range r.all {
-		r.firstRestEnd = earlier(r.firstRestEnd, c.failures.restUntil)
+		r.firstRestEnd = model.Earlier(r.firstRestEnd, c.failures.restUntil)
 	}
 }
 

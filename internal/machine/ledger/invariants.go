@@ -98,7 +98,7 @@ func (r *ConsumerSet) checkRests() {
 	first := model.Instant(0)
 	for _, c := range r.all {
 		invariant.Check(c.failures.streak > 0 || c.failures == consumerFailures{}, "consumers 6: consumer %x has %+v", c.id, c.failures)
-		first = earlier(first, c.failures.restUntil)
+		first = model.Earlier(first, c.failures.restUntil)
 	}
 	invariant.Check(first == r.firstRestEnd, "consumers 6: the first rest ends at %d, recorded %d", first, r.firstRestEnd)
 }
@@ -113,7 +113,7 @@ func (r *ConsumerSet) checkLeases() {
 		invariant.Check(c.hasValidLease() && !(c.Unclaimed() && c.Detaching()), "lease 1: consumer %x has %+v", c.id, c.lease)
 		invariant.Check(c.Detaching() || r.WithKey(c.lease.Key) == c, "lease 3: consumer %x shares its key", c.id)
 		if c.Unclaimed() {
-			first = earlier(first, c.lease.until)
+			first = model.Earlier(first, c.lease.until)
 		}
 	}
 	invariant.Check(first == r.firstExpiry, "lease 2: the first ends at %d, recorded %d", first, r.firstExpiry)

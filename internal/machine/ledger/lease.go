@@ -111,7 +111,7 @@ func (r *ConsumerSet) AwaitClaim(c *Consumer, lost bool, now model.Instant) {
 	c.setPrefetch(0)
 	r.forgetFailures(c)
 	r.Fix(c)
-	r.firstExpiry = earlier(r.firstExpiry, l.until)
+	r.firstExpiry = model.Earlier(r.firstExpiry, l.until)
 }
 
 // LeaseEnded reports whether c is unclaimed and its lease is over, and whether its deliveries then count a failure.
@@ -150,7 +150,7 @@ func (r *ConsumerSet) findFirstExpiry() {
 	r.firstExpiry = 0
 	for _, c := range r.all {
 		if c.Unclaimed() {
-			r.firstExpiry = earlier(r.firstExpiry, c.lease.until)
+			r.firstExpiry = model.Earlier(r.firstExpiry, c.lease.until)
 		}
 	}
 }

@@ -304,7 +304,7 @@ var layout = map[string]struct {
 	"examples/outbox":    {imports: []string{".", "outbox", "*"}}, // a module of its own: it needs a database
 	"replicate/examples": {below: true, imports: []string{".", "engine", "admin", "remote", "replicate"}},
 	"replicate/cmd": {below: true, tests: []string{"engine", "remote"}, imports: []string{
-		".", "internal/cli", "internal/direct", "replicate",
+		".", "internal/chans", "internal/cli", "internal/direct", "replicate",
 	}},
 	// A module of its own: it needs the clients of the peers that we compare with.
 	"bench/peers": {below: true, imports: []string{".", "outbox", "remote", "amqp", "replicate", "bench", "*"}},
@@ -326,7 +326,7 @@ var layout = map[string]struct {
 		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "internal/jobhealth",
 		"internal/direct", "internal/server/accept",
 		"internal/diskhealth", "internal/bytesize", "internal/guard", "internal/diskhealth/occupy", "internal/offline/backupfile", "*",
-		"internal/logapi",
+		"internal/logapi", "internal/chans",
 	}},
 }
 

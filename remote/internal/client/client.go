@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/guard"
@@ -144,14 +145,7 @@ func disconnected(connErr, why error) error {
 	return errtext.Errorf("%w (%s): %w", protocol.ErrDisconnected, errtext.Unnamed(connErr.Error()), why)
 }
 
-func (c *Client) isClosing() bool {
-	select {
-	case <-c.closing:
-		return true
-	default:
-		return false
-	}
-}
+func (c *Client) isClosing() bool { return chans.IsClosed(c.closing) }
 
 // Health reports the client as live whatever the state of a server in another process, since restarting this process would not help.
 func (c *Client) Health() backend.Health {

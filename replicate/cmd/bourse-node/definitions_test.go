@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -30,8 +31,8 @@ func TestDefinitionsInACluster(t *testing.T) {
 		return s.serve(s.options(i, i, 3) + " -vhost shop -amqp 127.0.0.1:0 -definitions " + s.path(fmt.Sprint(i, ".json")))
 	}
 	logs := func(p *process, text string) {
-		testenv.Until(t, func() bool { return strings.Contains(p.String(), text) || isClosed(p.exited) }, text)
-		if isClosed(p.exited) {
+		testenv.Until(t, func() bool { return strings.Contains(p.String(), text) || chans.IsClosed(p.exited) }, text)
+		if chans.IsClosed(p.exited) {
 			t.Fatal("the node has ended")
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/cli"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
@@ -112,7 +113,7 @@ func (p *process) signal(s os.Signal) *process {
 // announced returns the value of a line that serve prints at its start.
 func (p *process) announced(label string) string {
 	p.t.Helper()
-	testenv.Until(p.t, func() bool { return strings.Contains(p.String(), "\nreadiness: ") || isClosed(p.exited) })
+	testenv.Until(p.t, func() bool { return strings.Contains(p.String(), "\nreadiness: ") || chans.IsClosed(p.exited) })
 	found := regexp.MustCompile(`(?m)^` + label + `: +(.*)$`).FindStringSubmatch(p.String())
 	if found == nil {
 		p.t.Fatalf("no line %q:\n%s", label, p)

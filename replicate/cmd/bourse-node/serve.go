@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/cli"
 	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/replicate"
@@ -72,7 +73,7 @@ func serve(c cli.Call) error {
 		return errors.New("this node was away for so long that the cluster has replaced it; start it again, and it joins as a new node")
 	}
 	// A supervisor should not restart a removed node, so that is no failure.
-	if err == nil && node != nil && isClosed(node.Removed()) {
+	if err == nil && node != nil && chans.IsClosed(node.Removed()) {
 		return c.Print("this node was removed from its cluster; if it is started again, it joins as a new node")
 	}
 	return err
@@ -87,13 +88,4 @@ func leaveWithin(c cli.Call, node *replicate.Node, limit time.Duration) error {
 		return fmt.Errorf("the node has stopped, and may still be a member; see bourse cluster at another node: %w", err)
 	}
 	return nil
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }

@@ -12,7 +12,7 @@ import (
 
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/replicate/internal/snapshotfile"
@@ -185,7 +185,7 @@ func ReadFile(path string, into Restorer, stop <-chan struct{}) error {
 		return err == nil
 	}
 	for ok := more(len(FileMagic)) && string(b) == FileMagic; ok; {
-		if chansync.IsClosed(stop) {
+		if chans.IsClosed(stop) {
 			return sm.ErrSnapshotStopped
 		}
 		at += int64(len(b))

@@ -6,8 +6,8 @@ import (
 
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/logapi"
-	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/storage"
@@ -43,7 +43,7 @@ func (l *InLog) Capture(m *Captured) {
 	l.noteCapturedLocked()
 	m.Refer = func(stop <-chan struct{}) {
 		for some := range slices.Chunk(sparse, putBytes/raftentry.MaxBatchBytes*4) {
-			if !chansync.IsClosed(stop) {
+			if !chans.IsClosed(stop) {
 				l.pack(all, some, thorough, scrub, redactor)
 			}
 		}

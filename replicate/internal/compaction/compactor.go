@@ -12,6 +12,7 @@ import (
 	"github.com/lni/dragonboat/v4/client"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
@@ -144,7 +145,7 @@ func (c *Compactor) spaceErr() error {
 
 // shrink takes a snapshot, and returns when the log is cut.
 func (c *Policy) shrink(ctx context.Context) error {
-	for !chansync.IsClosed(c.replica.Closed()) {
+	for !chans.IsClosed(c.replica.Closed()) {
 		space, index := c.env.Space.State(), c.replica.AppliedIndex()
 		if !space.CanSnapshot {
 			return storage.ErrDiskFull
@@ -170,7 +171,7 @@ func (c *Policy) shrink(ctx context.Context) error {
 			}
 		case errors.Is(err, dragonboat.ErrAborted) && space.Full:
 			return storage.ErrDiskFull
-		case errors.Is(err, dragonboat.ErrAborted) && !chansync.IsClosed(c.replica.Closed()):
+		case errors.Is(err, dragonboat.ErrAborted) && !chans.IsClosed(c.replica.Closed()):
 			return fmt.Errorf("snapshot of Raft group %d: %w", c.groupID, err)
 		case !errors.Is(err, dragonboat.ErrRejected), c.replica.IsRestoring(): // busy, or not ready
 		case leader == 0 || space.Degraded:

@@ -7,7 +7,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -60,7 +60,7 @@ func (c *Policy) scrub(ctx context.Context) error {
 		if err := c.shrink(ctx); err != nil {
 			return err
 		}
-		if chansync.IsClosed(c.replica.Closed()) || c.awaitCut(ctx, to) {
+		if chans.IsClosed(c.replica.Closed()) || c.awaitCut(ctx, to) {
 			return nil
 		}
 	}

@@ -18,9 +18,7 @@ const AllGroups = 0
 // Encode returns the owner as the log stores it, and as a request for readmission carries it.
 func (i Owner) Encode() []byte {
 	b := wire.AppendUvarint(wire.AppendUvarint(wire.AppendUvarint(nil, i.Node), i.Replica), uint64(len(i.Joined)))
-	for _, groupID := range i.Joined {
-		b = wire.AppendUvarint(b, groupID)
-	}
+	b = wire.AppendUvarints(b, i.Joined...)
 	return b
 }
 

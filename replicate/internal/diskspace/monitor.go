@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/flowcontrol"
@@ -171,7 +171,7 @@ func New(env Env) *Monitor {
 func (s *Monitor) Report() peers.SpaceReport { return s.State().SpaceReport }
 
 // MeasureSoon asks for a measurement, and does not wait for it.
-func (s *Monitor) MeasureSoon() { chansync.Signal(s.kick) }
+func (s *Monitor) MeasureSoon() { chans.Notify(s.kick) }
 
 // Scarce reports whether publishes on this node are refused now.
 func (s *Monitor) Scarce() bool { return s.State().PublishErr != nil }
@@ -218,7 +218,7 @@ func (s *Monitor) nextMeasurement() <-chan struct{} {
 	if s.measured == nil {
 		s.measured = make(chan struct{})
 	}
-	chansync.Signal(s.kick)
+	chans.Notify(s.kick)
 	return s.measured
 }
 
@@ -226,7 +226,7 @@ func (s *Monitor) nextMeasurement() <-chan struct{} {
 // only this node's report can stop it before the reserve is gone.
 func (s *Monitor) NoteIncoming(bytes int) {
 	if s.arrived.Add(int64(bytes)) > max(s.State().Headroom/4, s.segment/16) {
-		chansync.Signal(s.kick)
+		chans.Notify(s.kick)
 	}
 }
 

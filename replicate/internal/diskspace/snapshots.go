@@ -6,7 +6,7 @@ import (
 
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 )
 
@@ -19,7 +19,7 @@ func (s *Monitor) HasRoom(bytes int64) bool {
 // AwaitRoom waits until HasRoom. It returns false if stop is closed first, or the node is.
 func (s *Monitor) AwaitRoom(bytes int64, stop <-chan struct{}) bool {
 	for !s.HasRoom(bytes) {
-		if chansync.IsClosed(stop) || !s.env.Stopper.Sleep(s.env.Timing.RTT) {
+		if chans.IsClosed(stop) || !s.env.Stopper.Sleep(s.env.Timing.RTT) {
 			return false
 		}
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/peers"
@@ -139,7 +139,7 @@ func (n *Negotiator) store() error {
 func (n *Negotiator) requireLocked(name string) {
 	if !slices.Contains(n.required, name) {
 		n.required = append(n.required, name)
-		chansync.Signal(n.grown)
+		chans.Notify(n.grown)
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/identity"
@@ -169,7 +169,7 @@ func (t *Tracker) publishCarryingLocked(votes bool) {
 }
 
 // Poke tells the receiver of Wakeups that there may be something to store or to do.
-func (t *Tracker) Poke() { chansync.Signal(t.wake) }
+func (t *Tracker) Poke() { chans.Notify(t.wake) }
 
 // Wakeups returns the channel that Poke sends to. Only one goroutine may receive from it.
 func (t *Tracker) Wakeups() <-chan struct{} { return t.wake }

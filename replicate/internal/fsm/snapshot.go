@@ -13,9 +13,9 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/bodystore"
-	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 )
@@ -80,7 +80,7 @@ func writeSnapshot(to io.Writer, m snapshotState, stop <-chan struct{}) error {
 		return err
 	}
 	for _, k := range m.Kept {
-		if chansync.IsClosed(stop) {
+		if chans.IsClosed(stop) {
 			return sm.ErrSnapshotStopped
 		}
 		b = binary.LittleEndian.AppendUint64(b[:0], uint64(k.Ref))
@@ -187,7 +187,7 @@ func (c *chunkWriter) Write(p []byte) (int, error) {
 		c.buf = append(c.buf, part...)
 		p = p[len(part):]
 		if len(c.buf) == chunkBytes {
-			if chansync.IsClosed(c.stop) {
+			if chans.IsClosed(c.stop) {
 				return n - len(p), sm.ErrSnapshotStopped
 			}
 			if err := c.flush(); err != nil {
@@ -288,7 +288,7 @@ func readKept(r io.Reader, n uint64, into bodystore.Restorer, stop <-chan struct
 	var b [16]byte
 	var data []byte
 	for i := range n {
-		if chansync.IsClosed(stop) {
+		if chans.IsClosed(stop) {
 			return sm.ErrSnapshotStopped
 		}
 		if _, err := io.ReadFull(r, b[:]); err != nil {
@@ -338,7 +338,7 @@ func (c *chunkReader) next() error {
 	corrupt := func(err error) error {
 		return fmt.Errorf("%w: %w: chunk %d of the machine's state: %w", bourse.ErrStorage, bodystore.ErrSnapshot, c.n+1, err)
 	}
-	if chansync.IsClosed(c.stop) {
+	if chans.IsClosed(c.stop) {
 		return sm.ErrSnapshotStopped
 	}
 	var b [8]byte

@@ -10,7 +10,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 )
 
 // stepClose closes the log gracefully once closing is set. It waits for accepted proposals and for Close, and then hands over the
@@ -34,7 +34,7 @@ func (l *Log) stepClose(term uint64, now time.Time) bool {
 		}
 		l.giveUpAll()
 	}
-	if !chansync.IsClosed(l.flushed) {
+	if !chans.IsClosed(l.flushed) {
 		close(l.flushed)
 	}
 	if staysOpen || !hurried && l.handoverDelaysClose(term != 0, now) {
@@ -146,7 +146,7 @@ func (r *Registry) stopReplica(l *Log) error {
 		return fmt.Errorf("replicate: close Raft group %d: %w", l.groupID, err)
 	}
 	l.awaitClosed()
-	if chansync.IsClosed(l.replica.Closed()) {
+	if chans.IsClosed(l.replica.Closed()) {
 		l.replica.Bodies().Close() // a replica that had stopped by itself has left them open
 	}
 	r.forget(l)

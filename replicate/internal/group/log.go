@@ -8,6 +8,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/client"
 
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
@@ -162,7 +163,7 @@ func newLog(groups *Registry, groupID uint64, m direct.Replica) *Log {
 }
 
 // Poke makes run check what there is to do.
-func (l *Log) Poke() { chansync.Signal(l.wake) }
+func (l *Log) Poke() { chans.Notify(l.wake) }
 
 // run drives the log until Close.
 func (l *Log) run() {

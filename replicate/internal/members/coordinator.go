@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/fencing"
 	"github.com/boursemq/bourse/replicate/internal/group"
@@ -94,7 +94,7 @@ func NewCoordinator(env CoordinatorEnv) *Coordinator {
 }
 
 // Poke makes the coordinator begin a round now.
-func (c *Coordinator) Poke() { chansync.Signal(c.wake) }
+func (c *Coordinator) Poke() { chans.Notify(c.wake) }
 
 // InProgress describes the changes that are under way, by member. It is nil unless this node is the coordinator.
 func (c *Coordinator) InProgress() map[uint64]string {

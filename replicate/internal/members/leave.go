@@ -15,7 +15,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/fencing"
 	"github.com/boursemq/bourse/replicate/internal/group"
@@ -136,7 +136,7 @@ func (d *Departure) awaitLeft(ctx context.Context) error {
 				continue
 			}
 		case <-d.done:
-			if chansync.IsClosed(d.removed) {
+			if chans.IsClosed(d.removed) {
 				return nil
 			}
 		case <-ctx.Done():
@@ -160,7 +160,7 @@ func (d *Departure) FollowTable() {
 		return
 	}
 	m, member := table.Member(d.env.NodeID)
-	if !member && !chansync.IsClosed(d.removed) {
+	if !member && !chans.IsClosed(d.removed) {
 		text := fmt.Sprintf("node %s was removed from the cluster, and takes no calls. Stop it. If it is started again, it joins as a "+
 			"new node, unless Config.NoRejoin is set", d.env.Cluster.Name(d.env.NodeID))
 		if d.env.Cluster.Replaced() {
@@ -254,7 +254,7 @@ func (d *Departure) AwaitRemoval() {
 	d.env.HandOver()
 	d.drained.Store(true)
 	d.env.Announce()
-	for began, turn := time.Now(), 0; !chansync.IsClosed(d.removed); turn++ {
+	for began, turn := time.Now(), 0; !chans.IsClosed(d.removed); turn++ {
 		d.mu.Lock()
 		waiting := d.leaveCtx != nil
 		d.mu.Unlock()

@@ -273,7 +273,8 @@ func (c *Client) openSession(host uint64, session uint32, now time.Time) *client
 	s.stream = stream
 	c.session.Store(s)
 	c.log.EndTerm() // after the store, so that a request which has missed the session is sent again
-	conn.send(verbOpen, c.groupID, s.number, appendVarints(nil, uint64(session), s.stream, answered, c.seen.Load(), c.incarnation), nil)
+	conn.send(verbOpen, c.groupID, s.number,
+		wire.AppendUvarints(nil, uint64(session), s.stream, answered, c.seen.Load(), c.incarnation), nil)
 	return s
 }
 

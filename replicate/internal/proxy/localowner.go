@@ -117,7 +117,7 @@ func (s *receivedStream) reply(c *serverConn, m message, full bool) {
 	var buffer [16]byte
 	payload := wire.AppendBool(wire.AppendUvarint(buffer[:0], s.applied), full)
 	for _, a := range s.answersAfter(s.told) {
-		payload = wire.AppendBytes(appendVarints(payload, a.sequence, a.Code), a.Data)
+		payload = wire.AppendBytes(wire.AppendUvarints(payload, a.sequence, a.Code), a.Data)
 	}
 	s.told = s.applied
 	c.out.send(verbApplied, m.groupID, m.number, payload, nil)

@@ -5,8 +5,8 @@ import (
 	"encoding/binary"
 	"sync"
 
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/wire"
-	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
@@ -44,7 +44,7 @@ func (o *outbox) send(verb byte, groupID, number uint64, head, rest []byte) {
 	*b = append(append(*b, head...), rest...)
 	binary.LittleEndian.PutUint32((*b)[at:], uint32(len(*b)-at-4))
 	o.bytes += len(*b) - at
-	chansync.Signal(o.wake)
+	chans.Notify(o.wake)
 }
 
 // awaitRoom returns when the outbox is not full, or the connection has ended.

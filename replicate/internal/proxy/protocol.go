@@ -56,10 +56,3 @@ func eachMessage(body []byte, f func(message) error) error {
 	}
 	return nil
 }
-
-func appendVarints(dst []byte, all ...uint64) []byte {
-	for _, number := range all {
-		dst = wire.AppendUvarint(dst, number)
-	}
-	return dst
-}

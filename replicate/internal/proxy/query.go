@@ -38,7 +38,7 @@ func (c *Client) askHost(ctx context.Context, verb byte, query []byte) ([]byte, 
 		}
 		var again <-chan time.Time
 		if s != nil {
-			answer, err := s.conn.ask(ctx, s.ctx, verb, c.groupID, appendVarints(nil, c.seen.Load()), query)
+			answer, err := s.conn.ask(ctx, s.ctx, verb, c.groupID, wire.AppendUvarints(nil, c.seen.Load()), query)
 			if in := wire.NewReader(answer); err == nil {
 				c.noteApplied(in.Uvarint())
 				if in.Err() == nil && c.stillActive() {
@@ -119,7 +119,7 @@ func (h fixedHost) CatchUp(ctx context.Context) error {
 }
 
 func (h fixedHost) ask(ctx context.Context, verb byte, query []byte) ([]byte, error) {
-	answer, err := h.conn.ask(ctx, h.conn.ctx, verb, h.groupID, appendVarints(nil, 0), query)
+	answer, err := h.conn.ask(ctx, h.conn.ctx, verb, h.groupID, wire.AppendUvarints(nil, 0), query)
 	if errors.Is(err, errHostGone) {
 		return nil, logapi.ErrMoved
 	} else if err != nil {

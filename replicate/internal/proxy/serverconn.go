@@ -145,7 +145,7 @@ func (c *serverConn) sendAnswer(ctx context.Context, m message, commands uint64,
 	if err != nil {
 		c.out.send(verbNoAnswer, m.groupID, m.number, nil, nil)
 	} else {
-		c.out.send(verbAnswer, m.groupID, m.number, appendVarints(nil, commands), answer)
+		c.out.send(verbAnswer, m.groupID, m.number, wire.AppendUvarints(nil, commands), answer)
 	}
 }
 

@@ -121,7 +121,7 @@ func (s *serverSession) appendUpdate(dst []byte) (_ []byte, events func([]byte) 
 		return dst, nil
 	}
 	s.lastSent = state
-	dst = appendVarints(dst, r.CommandsLocked(), gap, first, leader, term, at.ID, answers)
+	dst = wire.AppendUvarints(dst, r.CommandsLocked(), gap, first, leader, term, at.ID, answers)
 	for seq := first; seq <= s.answered; seq++ {
 		dst = wire.AppendBytes(dst, server.AnswersOf(s.stream, seq))
 	}

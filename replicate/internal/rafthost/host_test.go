@@ -9,7 +9,7 @@ import (
 	"github.com/lni/dragonboat/v4/client"
 	"github.com/lni/dragonboat/v4/config"
 
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 )
 
 // A node serves calls before Dragonboat starts, and must still be closable if Dragonboat fails to start.
@@ -27,7 +27,7 @@ func TestRequestsFailUntilDragonboatRuns(t *testing.T) {
 		if _, _, known, err := h.LeaderOf(1); known || err != nil {
 			t.Errorf("%s: a leader is known: %v, with the error %v", when, known, err)
 		}
-		if h.Running() || chansync.IsClosed(h.Started()) {
+		if h.Running() || chans.IsClosed(h.Started()) {
 			t.Errorf("%s: the host claims to run", when)
 		}
 	}

@@ -35,7 +35,7 @@ func (s *Store) Continue(old raftio.NodeInfo, c Continuation) error {
 	}
 	last := c.Entries[len(c.Entries)-1]
 	rest := wire.AppendBytes(wire.AppendBytes(nil, pb.MustMarshal(&joined)), description)
-	rest = appendNumbers(rest, last.Term, 0, last.Index, uint64(len(c.Entries)))
+	rest = wire.AppendUvarints(rest, last.Term, 0, last.Index, uint64(len(c.Entries)))
 	return s.write(true, append(records, groupRecord(kindContinue, raftio.GetNodeInfo(old.ShardID, c.Replica), rest, old.ReplicaID))...)
 }
 

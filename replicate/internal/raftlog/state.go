@@ -60,16 +60,9 @@ type snapshot struct {
 	blocks      []Block
 }
 
-func appendNumbers(dst []byte, all ...uint64) []byte {
-	for _, n := range all {
-		dst = wire.AppendUvarint(dst, n)
-	}
-	return dst
-}
-
 func entryRecord(groupID uint64, e *pb.Entry) record {
 	head := append(make([]byte, 0, 40), kindEntry)
-	head = appendNumbers(head, e.Term, e.Index, uint64(e.Type), e.Key, e.ClientID, e.SeriesID, e.RespondedTo)
+	head = wire.AppendUvarints(head, e.Term, e.Index, uint64(e.Type), e.Key, e.ClientID, e.SeriesID, e.RespondedTo)
 	return record{groupID: groupID, head: head, rest: e.Cmd}
 }
 
@@ -82,7 +75,7 @@ func decodeEntry(r *wire.Reader) pb.Entry {
 
 func groupRecord(kind byte, id raftio.NodeInfo, rest []byte, numbers ...uint64) record {
 	head := wire.AppendUvarint(append(make([]byte, 0, 32), kind), id.ReplicaID)
-	return record{groupID: id.ShardID, head: appendNumbers(head, numbers...), rest: rest}
+	return record{groupID: id.ShardID, head: wire.AppendUvarints(head, numbers...), rest: rest}
 }
 
 func stepRecord(id raftio.NodeInfo, state pb.State, entries int) record {
@@ -99,7 +92,7 @@ func (n *snapshot) appendTo(dst []byte) []byte {
 	dst = wire.AppendUvarint(wire.AppendBool(dst, n.refers), uint64(len(n.blocks)))
 	var last Block
 	for _, b := range n.blocks {
-		dst = appendNumbers(wire.AppendVarint(dst, int64(b.Pos-last.Pos)), b.Index-last.Index, uint64(b.Size), uint64(b.RepackBelow))
+		dst = wire.AppendUvarints(wire.AppendVarint(dst, int64(b.Pos-last.Pos)), b.Index-last.Index, uint64(b.Size), uint64(b.RepackBelow))
 		last = b
 	}
 	return dst
@@ -294,7 +287,7 @@ func (v *view) size() int64 {
 }
 
 func (p place) appendTo(dst []byte) []byte {
-	return appendNumbers(dst, uint64(p.pos), p.term, uint64(p.size))
+	return wire.AppendUvarints(dst, uint64(p.pos), p.term, uint64(p.size))
 }
 
 func (v *view) encode() []byte {
@@ -309,7 +302,7 @@ func (v *view) encode() []byte {
 	}
 	b = wire.AppendUvarint(b, uint64(len(v.groups)))
 	for id, g := range v.groups {
-		b = appendNumbers(b, id.ShardID, id.ReplicaID, g.state.Term, g.state.Vote, g.state.Commit, g.first)
+		b = wire.AppendUvarints(b, id.ShardID, id.ReplicaID, g.state.Term, g.state.Vote, g.state.Commit, g.first)
 		b = wire.AppendUvarint(g.snapshot.appendTo(wire.AppendBytes(b, g.bootstrap)), uint64(len(g.entries)))
 		for _, e := range g.entries {
 			b = e.appendTo(b)

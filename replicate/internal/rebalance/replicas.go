@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/group"
 	"github.com/boursemq/bourse/replicate/internal/layout"
@@ -64,7 +64,7 @@ func NewReconciler(env ReconcilerEnv) *Reconciler {
 }
 
 // Poke makes Run look at the layout now.
-func (r *Reconciler) Poke() { chansync.Signal(r.wake) }
+func (r *Reconciler) Poke() { chans.Notify(r.wake) }
 
 // moverOf returns the mover of a log. When it creates one, it drops those of the logs that have been closed.
 func (r *Reconciler) moverOf(l *group.Log) *mover {

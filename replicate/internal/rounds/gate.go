@@ -8,7 +8,7 @@ import (
 
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 )
 
 // self stands for the replica on this node. No replica has this id.
@@ -73,7 +73,7 @@ func (g *gate) passLocked(m *pb.Message) {
 func (g *gate) readyLocked(groupID, replica uint64) {
 	if g.closedForLocked(groupID) {
 		delete(g.awaited, replica)
-		chansync.Signal(g.changed)
+		chans.Notify(g.changed)
 	}
 }
 
@@ -98,7 +98,7 @@ func (g *gate) sent(groupID uint64, answered bool) {
 	}
 	if g.closedForLocked(groupID) && g.blocked != nil {
 		g.blocked = nil
-		chansync.Signal(g.changed)
+		chans.Notify(g.changed)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 )
 
@@ -147,7 +148,7 @@ func (w *Watch) Note(err error) bool {
 // Suspect makes Run find out whether there is a shortage.
 func (w *Watch) Suspect() {
 	if w != nil {
-		chansync.Signal(w.wake)
+		chans.Notify(w.wake)
 	}
 }
 

@@ -26,9 +26,7 @@ const BlocksFrameBytes = 512 << 10
 type offer struct{ groupID, from, to, index, blocks, fileBytes uint64 }
 
 func (o offer) encode() (b []byte) {
-	for _, n := range [...]uint64{o.groupID, o.from, o.to, o.index, o.blocks, o.fileBytes} {
-		b = wire.AppendUvarint(b, n)
-	}
+	b = wire.AppendUvarints(b, o.groupID, o.from, o.to, o.index, o.blocks, o.fileBytes)
 	return b
 }
 

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"sync"
 
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/hostport"
 	"github.com/boursemq/bourse/replicate/internal/peers"
@@ -104,7 +104,7 @@ func (t *Transport) saveMovedAddresses() {
 
 func (t *Transport) noteMove(node uint64, from, to string) {
 	t.env.Logger.Info("a member has a new address", "node", t.name(node), "from", from, "to", to)
-	chansync.Signal(t.book.moved)
+	chans.Notify(t.book.moved)
 }
 
 // noteOffer saves the Raft addresses of a member that may admit this node. Package bootstrap uses them when it next starts Dragonboat.

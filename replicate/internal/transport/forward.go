@@ -8,7 +8,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 )
 
 const (
@@ -34,7 +34,7 @@ func (q *forwardQueue) put(m pb.Message) bool {
 	}
 	q.messages = append(q.messages, m)
 	q.bytes += size
-	chansync.Signal(q.filled)
+	chans.Notify(q.filled)
 	return true
 }
 

@@ -7,7 +7,7 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 )
 
 // Goal: Dragonboat's handler does not run after Close has returned, when it would panic. Method: a handler that the test holds up.
@@ -30,7 +30,7 @@ func TestCloseEndsInjection(t *testing.T) {
 			close(closed)
 		}()
 		synctest.Wait()
-		if chansync.IsClosed(closed) {
+		if chans.IsClosed(closed) {
 			t.Error("Close returned while the handler was running")
 		}
 		close(release)

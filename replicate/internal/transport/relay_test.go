@@ -17,7 +17,7 @@ import (
 
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 	"github.com/boursemq/bourse/replicate/internal/test/simnet"
@@ -292,7 +292,7 @@ func TestSnapshotOutlastsAChangeOfThePath(t *testing.T) {
 		defer l.hangUp()
 		m.Delay(ipOf(1), ipOf(2), 1500*time.Millisecond) // as behind a full buffer
 		testkit.Passes(10 * time.Second)
-		if v := m.view(1, 2); v.Via != 3 || chansync.IsClosed(l.ended) {
+		if v := m.view(1, 2); v.Via != 3 || chans.IsClosed(l.ended) {
 			t.Errorf("the connection has ended with %v, and the member is %+v", l.scope.ctx.Err(), v)
 		}
 	})

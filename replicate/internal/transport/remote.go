@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 )
@@ -36,7 +36,7 @@ type remote struct {
 	wrongPeer   *peers.Refusal // why the process at the member's address cannot be the member
 }
 
-func (r *remote) poke() { chansync.Signal(r.poked) }
+func (r *remote) poke() { chans.Notify(r.poked) }
 
 // scope is the lifetime of a connection, or of an attempt to open one. It is cancelled when the process at the other end is no longer the
 // member.

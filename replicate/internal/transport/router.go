@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 )
@@ -45,7 +45,7 @@ func (d *doubt) raise() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.since = time.Now()
-	chansync.Signal(d.raised)
+	chans.Notify(d.raised)
 }
 
 // settle notes that a new connection has opened on the current path.

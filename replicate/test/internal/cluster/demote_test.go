@@ -15,10 +15,10 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate"
-	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
@@ -325,7 +325,7 @@ func testTwoNodesLeaveAtOnce(t *testing.T, replicas int, onStop bool) {
 	})
 	c.ok(errors.Join(errs...))
 	until(t, "both know that they are out", func() bool {
-		return chansync.IsClosed(all[3].node.Removed()) && chansync.IsClosed(all[4].node.Removed())
+		return chans.IsClosed(all[3].node.Removed()) && chans.IsClosed(all[4].node.Removed())
 	})
 	c.awaitVoters(3, all[:3]...)
 	c.take(all[1], "jobs", 5)

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/internal/chans"
 )
 
 // Goal: no call waits for ever because disks are full, and the node works again when it has space. Method: a broker
@@ -31,7 +31,7 @@ func testCallsAtADegradedNodeEnd(t *testing.T) {
 	worker, err := b.StartWork(s.ctx, "work", handle, bourse.WorkOptions{})
 	s.ok(err)
 	s.degrade(2, "jobs")
-	until(t, "the session is lost", func() bool { return chansync.IsClosed(idle.Done()) })
+	until(t, "the session is lost", func() bool { return chans.IsClosed(idle.Done()) })
 	var calls sync.WaitGroup
 	var left atomic.Int64
 	for name, call := range map[string]func() error{
@@ -54,7 +54,7 @@ func testCallsAtADegradedNodeEnd(t *testing.T) {
 
 	s.disks[2].capacity.Store(largeDisk)
 	s.ok(s.at(0).Publish(s.ctx, bourse.Message{RoutingKey: "work"}))
-	until(t, "the worker has begun again", func() bool { return handled.Load() || chansync.IsClosed(worker.Done()) })
+	until(t, "the worker has begun again", func() bool { return handled.Load() || chans.IsClosed(worker.Done()) })
 	if !handled.Load() {
 		t.Fatal("the worker has ended:", worker.Err())
 	}
@@ -89,7 +89,7 @@ func testWorkDoesNotGuessShards(t *testing.T) {
 	idle, err := b.Subscribe(s.ctx, "split", bourse.SubscribeOptions{Exclusive: true}) // it ends with the lease
 	s.ok(err)
 	s.degrade(2, "jobs")
-	until(t, "the session is lost", func() bool { return chansync.IsClosed(idle.Done()) })
+	until(t, "the session is lost", func() bool { return chans.IsClosed(idle.Done()) })
 	const jobs = 20
 	for name, n := range shards {
 		if n.before != missing {

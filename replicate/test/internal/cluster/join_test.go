@@ -12,8 +12,8 @@ import (
 	"github.com/lni/dragonboat/v4"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/replicate"
-	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/problems"
@@ -254,7 +254,7 @@ func testANodeThatWasReplacedWhilePausedShutsDown(t *testing.T) {
 	c.ok(err)
 	until(t, "it closes by itself", partsOf(paused.node).stopper.Stopped)
 	_ = paused.node.Close() // returns when that is complete
-	if !chansync.IsClosed(paused.node.Removed()) || !paused.node.Replaced() || paused.broker.Health().Live {
+	if !chans.IsClosed(paused.node.Removed()) || !paused.node.Replaced() || paused.broker.Health().Live {
 		t.Fatalf("replaced: %v; %+v", paused.node.Replaced(), paused.broker.Health())
 	}
 	awaitProblem(t, paused.node, problems.Removed, "the cluster has replaced it")

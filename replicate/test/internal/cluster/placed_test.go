@@ -18,11 +18,11 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/jobtest"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/bootstrap"
-	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/health"
 	"github.com/boursemq/bourse/replicate/internal/identity"
@@ -486,7 +486,7 @@ func testPlacedMoveToANodeThatStopsIsAborted(t *testing.T) {
 	c.prepare = func(cfg *replicate.Config) {
 		seamsIn(cfg).Moving = func(step membership.Step) {
 			if step.Action == membership.Promote {
-				chansync.Signal(promoting)
+				chans.Notify(promoting)
 				<-resume
 			}
 		}

@@ -15,9 +15,9 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate"
-	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
@@ -140,7 +140,7 @@ func TestCloseWhileTheSurvivorStartsItsReplica(t *testing.T) {
 			c.survivor.stop()
 		}()
 		_ = c.proxies[0].broker.Revive(ctx, "q", plan.ID) // the revival does not complete
-		until(t, "the survivor has closed", func() bool { return chansync.IsClosed(closed) })
+		until(t, "the survivor has closed", func() bool { return chans.IsClosed(closed) })
 	})
 }
 
