@@ -12,7 +12,6 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/hostport"
 	"github.com/boursemq/bourse/replicate/internal/membership"
-	"github.com/boursemq/bourse/replicate/internal/mtls"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
@@ -161,7 +160,7 @@ func (c Config) checkTLS() error {
 		return nil
 	}
 	for _, s := range secrets {
-		if err := mtls.CheckSecret(s.value); err != nil && s.value != "" {
+		if err := credential.CheckClusterSecret(s.value); err != nil && s.value != "" {
 			return invalid(s.field, "%v", err)
 		}
 	}

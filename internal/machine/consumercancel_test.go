@@ -51,6 +51,6 @@ func TestSnapshotLayoutFollowsTheMessages(t *testing.T) {
 		s := newSingle(t, model.Settings{})
 		s.send(m)
 		s.reload()
-		require.Equal(t, m.AMQPField() != "", s.m.layout() == amqpLayout)
+		require.Equal(t, m.NeedsAMQP(), s.m.layout() == amqpLayout)
 	}
 }

@@ -235,7 +235,7 @@ func (m *Machine) restoreStep(q *Queue, n *flowgraph.Event, out []Effect) []Effe
 	in := incoming{ref: j.Ref, size: j.Size, key: model.KeyOf([]byte(n.Text)), known: &known}
 	in.Part = j.Part
 	in.Priority = q.priorityFor(j.Level)
-	q.flows.Relink(q.NextSeq, n.Flow, n.Step, 0, true)
+	q.flows.Relink(q.NextSeq, n.Flow, n.Step, 0, flowgraph.ReturnReplayed, true)
 	q.flows.Restored(n, model.LossNone)
 	if q.rules.replayEvictsNothing() { // a saved job cannot wait for room, so it takes the queue above its limit
 		q.insertStep(&in)

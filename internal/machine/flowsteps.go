@@ -154,7 +154,7 @@ func (q *Queue) linkLetter(state *messageState, number uint64, in *incoming, fro
 		if returned != flowgraph.ReturnReplayed {
 			q.holdBack(&state.optional)
 		}
-		q.flows.RelinkReturned(number, x.run, x.step, flowgraph.RankOf(x.deaths), returned, q.tracksJobs())
+		q.flows.Relink(number, x.run, x.step, flowgraph.RankOf(x.deaths), returned, q.tracksJobs())
 		q.listFlows()
 	case x.run != model.IDKey{} && q.tracksJobs():
 		q.flowState().AddLetter(number, x.run, x.step, flowgraph.RankOf(x.deaths))

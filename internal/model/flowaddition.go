@@ -30,20 +30,14 @@ type NewStep struct {
 	OnDead     StepPolicy    // needs machine.RulesDurable
 }
 
-// RecoveryField returns the name of a field of a that needs machine.RulesDurable, or "" if none is set.
-func (a *FlowAddition) RecoveryField() string {
-	switch {
-	case a.OnFailure:
-		return "Flow.OnFailure"
-	case a.Timeout != 0:
-		return "Flow.Timeout"
-	}
+// NeedsRecovery reports whether a has a field that came with machine.RulesDurable.
+func (a *FlowAddition) NeedsRecovery() bool {
 	for i := range a.Steps {
 		if a.Steps[i].OnDead != 0 {
-			return "Step.OnDead"
+			return true
 		}
 	}
-	return ""
+	return a.OnFailure || a.Timeout != 0
 }
 
 // checkFlowID returns an *InvalidError unless id can name a flow.
@@ -96,7 +90,7 @@ func (a *FlowAddition) Check() *engine.InvalidError {
 // the flow that now has the id.
 //
 //	head      length and bytes: flow, name, policy, retention, parent, digest, run, resumes, before, close, count; then for each step
-//	          name, kind, delay, count, and the names that it comes after; then, if there is a RecoveryField, a 0, the timeout,
+//	          name, kind, delay, count, and the names that it comes after; then, if NeedsRecovery, a 0, the timeout,
 //	          OnFailure, and the policy of each step; then the StepChecks, which never begin with a 0, unless checks is nil
 //	messages  as in a transaction
 func (a *FlowAddition) AppendTo(dst []byte, at Instant, checks *StepChecks, parts [][]byte) []byte {
@@ -112,7 +106,7 @@ func (a *FlowAddition) AppendTo(dst []byte, at Instant, checks *StepChecks, part
 			head = wire.AppendString(head, name)
 		}
 	}
-	if a.RecoveryField() != "" {
+	if a.NeedsRecovery() {
 		head = wire.AppendBool(wire.AppendUvarint(append(head, 0), uint64(a.Timeout)), a.OnFailure)
 		for i := range a.Steps {
 			head = append(head, byte(a.Steps[i].OnDead))

@@ -16,16 +16,8 @@ const (
 	MaxMoreKeys      = 256
 )
 
-// AMQPField returns the name of a field of m that came with machine.RulesAMQP, or "" if none is set.
-func (m *Message) AMQPField() string {
-	switch {
-	case len(m.Properties) > 0:
-		return "Message.Properties"
-	case len(m.MoreKeys) > 0:
-		return "Message.MoreKeys"
-	}
-	return ""
-}
+// NeedsAMQP reports whether m has a field that came with machine.RulesAMQP.
+func (m *Message) NeedsAMQP() bool { return len(m.Properties) > 0 || len(m.MoreKeys) > 0 }
 
 // NamesQueues reports whether m goes to several queues by name. A node with an outdated topology could then find some of them and miss the
 // others unnoticed.

@@ -151,20 +151,8 @@ func (d Exchange) Compare(have Exchange) error {
 	return f.Precondition(d.Title())
 }
 
-// AMQPField returns the name of a field of d that needs machine.RulesAMQP, or "" if none is set.
-func (d Exchange) AMQPField() string {
-	switch {
-	case d.AutoDelete:
-		return "Exchange.AutoDelete"
-	case d.Internal:
-		return "Exchange.Internal"
-	case d.Transient:
-		return "Exchange.Transient"
-	case d.Note != "":
-		return "Exchange.Note"
-	}
-	return ""
-}
+// needsAMQP reports whether d has a field that came with machine.RulesAMQP.
+func (d Exchange) needsAMQP() bool { return d.AutoDelete || d.Internal || d.Transient || d.Note != "" }
 
 // Identity appends the bytes that distinguish d from other bindings of an exchange of that kind.
 func (d Binding) Identity(dst []byte, kind ExchangeKind) []byte {
@@ -183,7 +171,7 @@ func (d Binding) Title() string {
 // AppendTo appends name, kind and alternate. If any other field is set, those fields come first, after an empty string. That is
 // unambiguous, because no encoded exchange has an empty name. The fields of extendedrouting.go follow them, after another empty string.
 func (d Exchange) AppendTo(dst []byte) []byte {
-	if d.AMQPField() != "" || d.HashOrDelayField() != "" {
+	if d.needsAMQP() || d.HashOrDelayField() != "" {
 		dst = wire.AppendBool(wire.AppendBool(wire.AppendBool(wire.AppendString(dst, ""), d.AutoDelete), d.Internal), d.Transient)
 		dst = wire.AppendString(dst, d.Note)
 	}
@@ -205,7 +193,7 @@ func DecodeExchange(r *wire.Reader) (d Exchange) {
 		d.Transient = r.Bool()
 		d.Note = r.String()
 		d.Name = r.String()
-		if d.Name != "" && d.AMQPField() == "" {
+		if d.Name != "" && !d.needsAMQP() {
 			r.Fail()
 		}
 	}

@@ -128,7 +128,7 @@ func (t *Table) Exchange(name string) (Exchange, bool) {
 // NeedsAMQP reports whether an exchange or a binding has a field that came with machine.RulesAMQP.
 func (t *Table) NeedsAMQP() bool {
 	for d := range t.Exchanges {
-		if d.AMQPField() != "" {
+		if d.needsAMQP() {
 			return true
 		}
 	}

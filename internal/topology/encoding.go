@@ -95,7 +95,7 @@ func (t *Topology) version(v view) byte {
 		if def.SkipIfUnfinished {
 			return topologyVersionTagged
 		}
-		if def.Message.AMQPField() != "" {
+		if def.Message.NeedsAMQP() {
 			version = max(version, topologyVersionAMQP)
 		}
 	}

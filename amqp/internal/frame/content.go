@@ -14,8 +14,6 @@ import (
 const (
 	basicClass  = 60
 	headerBytes = 12
-	// HeaderOverhead is the size of a content header frame without its properties.
-	HeaderOverhead = Overhead + headerBytes
 )
 
 // ParseHeader splits the payload of a content header. It does not look into the properties.

@@ -221,7 +221,7 @@ func (g *Graph) Add(now model.Instant, a *Addition, messages []StepMessage) (int
 		g.last++
 		g.index(&f)
 	}
-	if f.recoverable || a.RecoveryField() != "" {
+	if f.recoverable || a.NeedsRecovery() {
 		g.home.extended = true
 	}
 	if a.Close && int(f.submitted) >= a.Before { // the flow had stopped, but no step was missing

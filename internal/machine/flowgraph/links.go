@@ -133,13 +133,8 @@ func (s *State) LinkReleased(number uint64, n *Event) {
 }
 
 // Relink is Link for the replayed dead letter of a step, or for its restored job. It also tells the flow that the step is in its queue
-// again.
-func (s *State) Relink(number uint64, flow model.IDKey, step model.StepKey, rank Rank, tracks bool) {
-	s.RelinkReturned(number, flow, step, rank, ReturnReplayed, tracks)
-}
-
-// RelinkReturned is Relink for a dead letter that the queue may hold back. how counts only if the queue tracks jobs.
-func (s *State) RelinkReturned(number uint64, flow model.IDKey, step model.StepKey, rank Rank, how Return, tracks bool) {
+// again. how says whether the queue holds the dead letter back, and counts only if the queue tracks jobs.
+func (s *State) Relink(number uint64, flow model.IDKey, step model.StepKey, rank Rank, how Return, tracks bool) {
 	// The queue cannot know whether the flow needs OnEnd again. If it does not, it discards the job.
 	s.links.put(link{first: number, live: 1, step: step, flow: flow, replayed: true, keep: tracks && step == model.KeyOnEnd})
 	n := Event{Kind: EventReplayed, Flow: flow, Step: step, Replayed: true}

@@ -58,7 +58,7 @@ func bitIf(set bool, bit byte) byte {
 }
 
 func appendMessage(dst []byte, m *model.Message, headers []byte, publish bool) []byte {
-	withRetries, withProperties := publish && m.OwnRetries(), publish && m.AMQPField() != ""
+	withRetries, withProperties := publish && m.OwnRetries(), publish && m.NeedsAMQP()
 	timed := m.TTL|m.Timeout|m.Delay != 0 || !m.DeliverAt.IsZero() || !m.Timestamp.IsZero()
 	flags := bitIf(m.Mandatory, isMandatory) | bitIf(m.Transient, isTransient) | bitIf(timed, hasTimes) | bitIf(withRetries, hasRetries)
 	dst = append(dst, flags|bitIf(withProperties, hasProperties), m.Priority)

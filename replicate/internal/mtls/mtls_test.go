@@ -19,6 +19,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/boursemq/bourse/internal/credential"
 )
 
 // Goal: two nodes connect exactly if they share a credential, and otherwise the error says what to do. Method: real handshakes on loopback
@@ -207,9 +209,9 @@ func TestDerivationIsFrozen(t *testing.T) {
 }
 
 func TestCheckSecret(t *testing.T) {
-	says(t, "32 bytes", CheckSecret(secretA[:32]), "")
-	says(t, "31 bytes and a line end", CheckSecret(secretA[:31]+"\r\n"), "has 31 bytes")
-	says(t, "raw bytes that end like a line", CheckSecret("\xff"+secretA[:30]+"\n"), "")
+	says(t, "32 bytes", credential.CheckClusterSecret(secretA[:32]), "")
+	says(t, "31 bytes and a line end", credential.CheckClusterSecret(secretA[:31]+"\r\n"), "has 31 bytes")
+	says(t, "raw bytes that end like a line", credential.CheckClusterSecret("\xff"+secretA[:30]+"\n"), "")
 }
 
 func TestHosts(t *testing.T) {

@@ -23,9 +23,6 @@ type secret struct {
 	cert      tls.Certificate // of this process
 }
 
-// CheckSecret returns why text cannot be a secret. The error never contains text.
-func CheckSecret(text string) error { return credential.CheckClusterSecret(text) }
-
 func newSecret(text string) (secret, error) {
 	material := credential.ClusterMaterial(text)
 	derived, err := hkdf.Key(sha256.New, material, nil, "bourse cluster secret 1", ed25519.SeedSize+8)
