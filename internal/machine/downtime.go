@@ -44,10 +44,10 @@ func (q *Queue) messagesDue() model.Instant {
 	}
 	if btree.Len(q.delayed) > 0 {
 		d, _ := btree.Min(q.delayed)
-		at = earlier(at, d.at)
+		at = model.Earlier(at, d.at)
 	}
 	if x, ok := q.nextExpiry(); ok {
-		at = earlier(at, x.at)
+		at = model.Earlier(at, x.at)
 	}
 	if end := q.timerCutoff(); end != 0 && at > end {
 		return 0
@@ -66,7 +66,7 @@ func (q *Queue) dueOf(d dying) model.Instant {
 	if d.reason != model.DeadExpired {
 		return d.at
 	}
-	return earlier(d.at, q.expiry(d.Entry))
+	return model.Earlier(d.at, q.expiry(d.Entry))
 }
 
 // Overdue returns, for each queue and each kind, the earliest message that was due before a given time.
@@ -99,7 +99,7 @@ func (m *Machine) Overdue(before model.Instant) (all []model.Overdue) {
 func (q *Queue) dyingDue() (due model.Instant) {
 	n := 0
 	btree.Ascend(q.dying, func(d dying) bool {
-		due = earlier(due, q.dueOf(d))
+		due = model.Earlier(due, q.dueOf(d))
 		n++
 		return n < stepLimit
 	})
@@ -128,7 +128,7 @@ func (m *Machine) runsLate() bool {
 			break
 		}
 		q := m.Queues[t.queue]
-		if due := earlier(q.messagesDue(), q.lifetimeEnd()); due != 0 && m.Now-due > LateThreshold {
+		if due := model.Earlier(q.messagesDue(), q.lifetimeEnd()); due != 0 && m.Now-due > LateThreshold {
 			return true
 		}
 	}

@@ -166,13 +166,13 @@ func (q *Queue) expireIDs() {
 // idsDue returns the earlier of at and the time at which expireIDs should be called. 0 means never.
 func (q *Queue) idsDue(at model.Instant) model.Instant {
 	if q.dedup().Window != 0 {
-		at = earlier(at, q.ids.Due(q.dedup().Window))
+		at = model.Earlier(at, q.ids.Due(q.dedup().Window))
 	}
 	if q.inboxMemory().Window != 0 {
-		at = earlier(at, q.inbox.Due(q.inboxMemory().Window))
+		at = model.Earlier(at, q.inbox.Due(q.inboxMemory().Window))
 	}
 	if q.status != nil {
-		at = earlier(at, q.status.Due(q.statusMemory()))
+		at = model.Earlier(at, q.status.Due(q.statusMemory()))
 	}
 	return at
 }

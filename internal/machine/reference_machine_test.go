@@ -486,7 +486,7 @@ func (p *plainMachine) due() model.Instant {
 				at = m.at
 			}
 			if opens := q.rateOf(m.group).heldUntil(); m.state == plainReady {
-				at = earlier(at, opens)
+				at = model.Earlier(at, opens)
 			}
 			if life, mortal := q.life(m); m.state == plainReady && mortal && (at == 0 || m.since+model.Instant(life) < at) {
 				at = m.since + model.Instant(life)

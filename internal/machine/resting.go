@@ -152,7 +152,7 @@ func (q *Queue) putToRest(seq uint64, deliveries uint32) {
 	if !ok || e.Deliveries != deliveries {
 		return
 	}
-	until := earlier(q.now+restLength, q.expiry(e))
+	until := model.Earlier(q.now+restLength, q.expiry(e))
 	q.delay(q.takeOut(p), q.restMark(&e, max(until, p.At)))
 	if !q.allHaveRefused(&e) { // a consumer has come since the queue has asked
 		q.askForWake(0)

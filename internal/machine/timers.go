@@ -11,14 +11,6 @@ type timer struct {
 	queue model.QueueID
 }
 
-// earlier returns the earlier of two times, of which 0 stands for never.
-func earlier(a, b model.Instant) model.Instant {
-	if a == 0 || b != 0 && b < a {
-		return b
-	}
-	return a
-}
-
 // arm sets the timer of q to when its next work is due. A timer that is too early is left alone: moving it with every ack would cost more
 // than the one tick that it may waste.
 func (m *Machine) arm(q *Queue) {
@@ -37,7 +29,7 @@ func (m *Machine) arm(q *Queue) {
 // wake appends an EffectWake if the time of the next tick has changed.
 func (m *Machine) wake(out []Effect) []Effect {
 	first, _ := btree.Min(m.timers)
-	at := earlier(first.at, m.schedules.next)
+	at := model.Earlier(first.at, m.schedules.next)
 	if len(m.pendingFrees) > 0 && (at == 0 || m.pendingFrees[0].since < at) {
 		at = m.pendingFrees[0].since
 	}
@@ -130,21 +122,21 @@ func (q *Queue) due() model.Instant {
 	if q.eviction.levels > 0 || q.unfinished() || q.Def.StrictLimits && q.hasExcess() {
 		return q.now
 	}
-	at := earlier(q.messagesDue(), earlier(q.consumers.FirstExpiry(), q.consumers.FirstRestEnd()))
+	at := model.Earlier(q.messagesDue(), model.Earlier(q.consumers.FirstExpiry(), q.consumers.FirstRestEnd()))
 	if q.groups.HasHolds() {
 		h := q.groups.FirstHold()
-		at = earlier(at, h.Deadline)
+		at = model.Earlier(at, h.Deadline)
 	}
 	if q.flows != nil {
-		at = earlier(at, q.flows.Due(q.now))
+		at = model.Earlier(at, q.flows.Due(q.now))
 	}
 	if q.groups.HasRates() {
-		at = earlier(at, q.groups.RefillDue())
+		at = model.Earlier(at, q.groups.RefillDue())
 	}
 	if q.archive.finished.Len() > 0 {
-		at = earlier(at, q.historyDue())
+		at = model.Earlier(at, q.historyDue())
 	}
-	return earlier(q.idsDue(earlier(at, q.nextTokenAt())), q.lifetimeEnd())
+	return model.Earlier(q.idsDue(model.Earlier(at, q.nextTokenAt())), q.lifetimeEnd())
 }
 
 // AppendTick appends a command that advances the time and fires the timers that are due.
