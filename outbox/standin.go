@@ -51,7 +51,7 @@ var errUnanswered = errors.New("the relay has yet to learn whether the queue has
 const (
 	// unansweredPause is the backoff of a job that gets errUnanswered from First. The default retries outlast a marker with it.
 	unansweredPause = 5 * time.Second
-	// markerLife is how long a marker counts after the lease of its relay. The relay of an earlier release would never remove it.
+	// markerLife is how long a marker counts after the lease of its relay. A relay that predates markers would never remove it.
 	markerLife = time.Minute
 )
 

@@ -4,7 +4,7 @@ import "context"
 
 // Wanted names the only messages that the caller of a Browse needs: those with one of IDs, or without IDs those with one of Numbers. The
 // zero value names all. It is a hint that saves reading the others, and the caller must still check what it gets: a short queue, a broker
-// without room for an index, and a server or node of an earlier release return all messages.
+// without room for an index, and a server or node of a4fbc666 return all messages.
 type Wanted struct {
 	IDs     []string
 	Numbers []uint64 // in any shard

@@ -3,7 +3,7 @@ package diskhealth
 // State is the condition of a disk. Nodes send it to each other, and it is bourse.DiskStats.State, so the values never change.
 type State string
 
-// The states, from the best to the worst. A node of an earlier release reports none, which counts as OK.
+// The states, from the best to the worst. The empty state counts as OK.
 const (
 	OK         State = "ok"
 	Slow       State = "slow"        // its fsyncs take much longer than those of the other nodes

@@ -44,7 +44,7 @@
 // in the root package's Queue. Its encoding, comparison and updates follow from the row. CONTRIBUTING.md lists the steps.
 //
 // A new command gets a new number in model/command.go and a row in model/commandtable.go, and its encoding goes beside the code that
-// applies it. Numbers are stored in logs and never reused. An earlier release panics on an unknown command (NewerCommand), which the broker
+// applies it. Numbers are stored in logs and never reused. A machine panics on an unknown command (NewerCommand), which the broker
 // reports as a directory written by a newer version.
 //
 // New state needs a section in snapshotsections.go and a check in invariants.go. State of a message also joins messageState, and becomes a

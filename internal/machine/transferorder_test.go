@@ -78,7 +78,7 @@ func TestNewLeaderRepeatsDeathsInOrder(t *testing.T) {
 		s.passes(3 * time.Second)
 		return s
 	}
-	require.Equal(t, []uint64{1, 2, 3}, repeated(dying(RulesResilience)), "an earlier release could not read the ranks")
+	require.Equal(t, []uint64{1, 2, 3}, repeated(dying(RulesResilience)), "a4fbc666 could not read the ranks")
 
 	s := dying(RulesSafeDefaults)
 	require.Equal(t, []uint64{2, 3, 1}, repeated(s))

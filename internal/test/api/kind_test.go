@@ -124,7 +124,7 @@ func TestJobForAQueueThatIsDeletedMeanwhile(t *testing.T) {
 func TestScheduleOfAJobWithoutItsQueue(t *testing.T) {
 	m, err := bourse.Kind[int]{Name: "n", Queue: "later"}.Message(1)
 	require.NoError(t, err)
-	stored := bourse.Message{RoutingKey: "later", Headers: map[string]any{"bourse.kind": "n"}, Body: []byte("1")} // by earlier releases
+	stored := bourse.Message{RoutingKey: "later", Headers: map[string]any{"bourse.kind": "n"}, Body: []byte("1")} // as old data has it
 	b := open(t, bourse.Options{}, bourse.Schedule{Name: "s", Every: time.Hour, Message: stored})
 	require.NoError(t, b.Declare(ctx, bourse.Schedule{Name: "s", Every: time.Hour, Message: m}))
 	require.Equal(t, `queue "later": not found`, schedule(t, b, "s").NoRoute)

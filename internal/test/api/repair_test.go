@@ -389,7 +389,7 @@ func goldenMessages(t *testing.T, f files, what string) (all []goldenMessage) {
 	return all
 }
 
-// Whatever is corrupt in a directory of an earlier release, it opens after Repair, with each intact message unchanged. A single flipped bit
+// Whatever is corrupt in a golden directory, it opens after Repair, with each intact message unchanged. A single flipped bit
 // changes nothing at all.
 func TestRepairGolden(t *testing.T) {
 	seed := *repairSeed

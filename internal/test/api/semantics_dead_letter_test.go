@@ -13,7 +13,7 @@ import (
 )
 
 // Goal: a DeadLetter with only a RoutingKey sends dead letters to the queue of that name, and an empty DeadLetter keeps its old meaning.
-// Method: a queue that an earlier release declared is updated from each form to the next. Each time, one message is dead-lettered by its
+// Method: a queue of a golden directory is updated from each form to the next. Each time, one message is dead-lettered by its
 // consumer and one by its TTL, after a restart and after a crash.
 func TestDeadLetterToAQueue(t *testing.T) {
 	const gone = ""

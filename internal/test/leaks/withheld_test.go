@@ -1,7 +1,7 @@
 package leaks_test
 
 // Goal: what is withheld says so, and cannot replace the real content. Method: a client that may configure a schedule but not read its
-// message uses its copy in every way. It sends what a client of an earlier release would, which does not know the mark.
+// message uses its copy in every way. It sends what a client would that does not know the mark.
 
 import (
 	"context"

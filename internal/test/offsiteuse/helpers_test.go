@@ -35,7 +35,7 @@ func onDisk(dir string, bucket bourse.Bucket, wait bool) bourse.Options {
 	return bourse.Options{Dir: dir, Offsite: bourse.Offsite{Bucket: tuned, Wait: wait, Interval: time.Nanosecond}}
 }
 
-// withoutLease makes a broker claim the bucket at once, as an earlier release does.
+// withoutLease makes a broker claim the bucket at once.
 func withoutLease(opts bourse.Options) bourse.Options {
 	tuned, _ := opts.Offsite.Bucket.(offsite.Tuned)
 	tuned.NoLease = true

@@ -248,7 +248,7 @@ func TestIndexRevealsNoParkedMessage(t *testing.T) {
 	require.EqualValues(t, 4, reads.Load(), "two pages with one message each")
 }
 
-// withoutWanted answers as a server of an earlier release does.
+// withoutWanted answers as a server of a4fbc666 does.
 type withoutWanted struct{ backend.Backend }
 
 func (w withoutWanted) Browse(

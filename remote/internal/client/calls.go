@@ -181,7 +181,7 @@ func (c *Client) FindInbox(ctx context.Context, queue string) (model.QueueID, in
 func (c *Client) Browse(ctx context.Context, r backend.BrowseRequest, page []backend.Browsed) ([]backend.Browsed, backend.Cursor, error) {
 	from := takeOrigin(&r.Cursor.Origin)
 	got, origin, err := locate(ctx, c, protocol.Browse, r, from)
-	if errors.Is(err, protocol.ErrUnsupported) && r.Wanted.Narrows() { // a server of an earlier release refuses the field
+	if errors.Is(err, protocol.ErrUnsupported) && r.Wanted.Narrows() { // a server of a4fbc666 refuses the field
 		r.Wanted = backend.Wanted{}
 		got, origin, err = locate(ctx, c, protocol.Browse, r, from)
 	}

@@ -272,7 +272,7 @@ func (b *burst) checkRuns(ids []string) {
 	}
 }
 
-// A node of an earlier release would stop at a CmdNextTransfer.
+// A node of a4fbc666 would stop at a CmdNextTransfer.
 func TestTransfersBeforeTheirFeature(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newBurst(t, func(cfg *replicate.Config) {

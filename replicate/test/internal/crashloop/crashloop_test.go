@@ -383,7 +383,7 @@ func (p *program) leak() {
 	p.operate(func(b *bourse.Broker) { p.requireUnharmed(b) })
 }
 
-// promoteOldSuspects gives the jobs the third crash that an earlier release has charged at once. Here that takes a longer life.
+// promoteOldSuspects gives the jobs the third crash that old logs have charged at once. Here that takes a longer life.
 func (p *program) promoteOldSuspects() {
 	p.makeSuspects(bourse.JobQueue(queue))
 	p.crashWithAllJobs()
