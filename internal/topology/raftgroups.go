@@ -118,15 +118,12 @@ func (t *Topology) AssignGroups(created []model.QueueDef, g Grouping) {
 		return
 	}
 	t.raftGroups = slices.Clone(t.raftGroups)
-	work, sets := make([]uint64, len(t.raftGroups)), map[string]int{}
+	work, sets := make([]uint64, len(t.raftGroups)), t.groupsOfSets(created)
 	replicas := make([]int, len(work))
-	wanted := func(def *model.QueueDef) int { return int(bit(g.Replicas != 0)) * cmp.Or(def.Replicas, g.Replicas) }
-	count := func(def *model.QueueDef, i int) {
-		replicas[i] = max(replicas[i], wanted(def))
+	wanted := func(setting int) int { return int(bit(g.Replicas != 0)) * cmp.Or(setting, g.Replicas) }
+	count := func(setting, i int) {
+		replicas[i] = max(replicas[i], wanted(setting))
 		work[i]++
-		if def.AtomicSet != "" {
-			sets[def.AtomicSet] = i
-		}
 	}
 	t.eachGrouped(count)
 	for _, l := range g.Loads {
@@ -148,7 +145,7 @@ func (t *Topology) AssignGroups(created []model.QueueDef, g Grouping) {
 		}
 		i, known := sets[def.AtomicSet]
 		if !known {
-			want, alike := wanted(&def), 0
+			want, alike := wanted(def.Replicas), 0
 			for _, n := range replicas {
 				alike += int(bit(n == want))
 			}
@@ -165,15 +162,37 @@ func (t *Topology) AssignGroups(created []model.QueueDef, g Grouping) {
 			}
 		}
 		siblings[i]++
-		count(&def, i)
+		count(def.Replicas, i)
+		if def.AtomicSet != "" {
+			sets[def.AtomicSet] = i
+		}
 		t.raftGroups[i].last = def.ID
 		btree.ReplaceOrInsert(t.homes, home{def.ID, t.raftGroups[i].number})
 	}
 }
 
-// eachGrouped calls f for each queue of a Raft group, by ascending id, with the index of that group in raftGroups. It runs for each
+// groupsOfSets returns, for each AtomicSet of created that has a queue in a Raft group, the index in raftGroups for its newest such queue.
+func (t *Topology) groupsOfSets(created []model.QueueDef) map[string]int {
+	groups, sought := map[string]int{}, map[string]bool{}
+	for i := range created {
+		sought[created[i].AtomicSet] = true
+	}
+	delete(sought, "")
+	btree.DescendLessOrEqual(t.queueIDs, numbered{id: t.nextID}, func(q numbered) bool {
+		if set := q.def.AtomicSet; sought[set] {
+			if i, ok := t.findGroup(t.Group(q.id)); ok {
+				groups[set] = i
+				delete(sought, set)
+			}
+		}
+		return len(sought) > 0
+	})
+	return groups
+}
+
+// eachGrouped calls f for each queue of a Raft group, with its Replicas and the index of that group in raftGroups. It runs for each
 // declaration, so it merges the queues with their homes instead of looking each one up.
-func (t *Topology) eachGrouped(f func(def *model.QueueDef, group int)) {
+func (t *Topology) eachGrouped(f func(replicas, group int)) {
 	homes := slices.AppendSeq(make([]home, 0, btree.Len(t.homes)), btree.All(t.homes))
 	for q := range btree.All(t.queueIDs) {
 		for len(homes) > 0 && homes[0].id < q.id {
@@ -183,7 +202,7 @@ func (t *Topology) eachGrouped(f func(def *model.QueueDef, group int)) {
 			continue
 		}
 		if i, ok := t.findGroup(homes[0].group); ok {
-			f(q.def, i)
+			f(q.replicas, i)
 		}
 	}
 }

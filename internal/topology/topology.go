@@ -71,6 +71,8 @@ type named[V any] struct {
 type numbered struct {
 	id  model.QueueID
 	def *model.QueueDef
+	// replicas is def.Replicas. Each declaration in a cluster reads it for all queues, and would miss the CPU's cache for each def.
+	replicas int
 }
 
 // The constructors of a topology's trees. Package btree wants each order reversed.
@@ -143,9 +145,9 @@ func (t *Topology) WithLimits(limits Limits) *Topology {
 
 func (t *Topology) put(q *model.QueueDef) {
 	btree.ReplaceOrInsert(t.queueNames, named[*model.QueueDef]{q.Name, q})
-	btree.ReplaceOrInsert(t.queueIDs, numbered{q.ID, q})
+	btree.ReplaceOrInsert(t.queueIDs, numbered{q.ID, q, q.Replicas})
 	if q.Transient {
-		btree.ReplaceOrInsert(t.transients, numbered{q.ID, q})
+		btree.ReplaceOrInsert(t.transients, numbered{q.ID, q, q.Replicas})
 	}
 }
 

@@ -33,6 +33,7 @@ func checkTopology(t require.TestingT, top *Topology) {
 	btree.Ascend(top.queueIDs, func(n numbered) bool {
 		q, ok := top.Queue(n.def.Name)
 		require.True(t, ok && q.ID == n.id && n.id < top.nextID && n.id > 0, "queue %q", n.def.Name)
+		require.Equal(t, q.Replicas, n.replicas)
 		return true
 	})
 	btree.Ascend(top.updated, func(change updated) bool {
@@ -506,4 +507,21 @@ func TestSinceNamesOnlyWhatHasChanged(t *testing.T) {
 	check(without(old, "old"), old, true)
 	check(with(without(old, "old"), "old"), old, true, "old")
 	check(without(with(old, "brief"), "brief"), old, true)
+}
+
+// Temporary queues of AMQP clients are declared one by one, and share an AtomicSet.
+func TestAssignGroupsReadsNoOlderDeclaration(t *testing.T) {
+	top := New(Limits{})
+	for i := range 100 {
+		next, created, err := top.Declare([]model.Declaration{model.Settings{Name: fmt.Sprint("q", i), AtomicSet: "set"}})
+		require.NoError(t, err)
+		older := slices.Collect(btree.All(next.queueIDs))
+		for _, q := range older[:len(older)-2] {
+			btree.ReplaceOrInsert(next.queueIDs, numbered{id: q.id}) // reading its def would panic
+		}
+		next.AssignGroups(created, Grouping{MaxGroups: 3, Replicas: 3})
+		top = next
+	}
+	require.Len(t, top.Plans(), 1)
+	require.Len(t, top.Plans()[0].Queues, 100)
 }
