@@ -132,11 +132,12 @@ func (m *Machine) StepsLeft(id model.QueueID, until uint64) (more bool, _ uint64
 	if q == nil || m.pace.step == 0 {
 		return false, until
 	}
-	if until == 0 {
+	delivers := q.canDeliver()
+	if until == 0 && delivers { // Room visits each idle consumer, and this runs for each attach
 		until = q.Count.Delivered + q.consumers.Room()
 	}
 	leaves := slices.ContainsFunc(q.consumers.AllRequeueing(), (*ledger.Consumer).Detaching)
-	return leaves || q.Count.Delivered < until && q.canDeliver(), until
+	return leaves || delivers && q.Count.Delivered < until, until
 }
 
 // inTurn sorts the timers of a tick by queue, beginning after the queue that was served last. Their times may differ between replicas, so
