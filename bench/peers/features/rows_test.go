@@ -105,7 +105,7 @@ var rows = []row{
 
 	{"browse", "`Browse`, in messages", inGo | overHTTP, "publish", bodies, browsing},
 	{"search", "search for an error, in jobs read", inGo | overHTTP, "publish", small, searching},
-	{"status", "`Status`, 64 callers", inGo | overHTTP, "publish", small, askingStatus},
+	{"status", "`Status`, 64 callers", inGo | overHTTP, commit, small, askingStatus},
 	{"edit", "`Edit`, one at a time", inGo, commit, small, editing},
 	{"pause", "`Pause` and `Resume`", inGo, commit, small, pausing},
 	{"schedule", "`RunSchedule`, one at a time", inGo | overHTTP, commit, small, runningSchedule},
