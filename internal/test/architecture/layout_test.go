@@ -307,7 +307,7 @@ var layout = map[string]struct {
 		".", "internal/chans", "internal/cli", "internal/direct", "replicate",
 	}},
 	// A module of its own: it needs the clients of the peers that we compare with.
-	"bench/peers": {below: true, imports: []string{".", "outbox", "remote", "amqp", "replicate", "bench", "*"}},
+	"bench/peers": {below: true, imports: []string{".", "admin", "durable", "flow", "outbox", "remote", "amqp", "replicate", "bench", "*"}},
 	// The fault harness asks the backend whether its process has opened a shared directory itself.
 	"replicate/test/internal/faults": {below: true, imports: []string{
 		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/test/flowtest", "flow",
