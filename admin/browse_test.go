@@ -117,12 +117,12 @@ func TestScansAreBounded(t *testing.T) {
 	f.send("many", make([]bourse.Message, admin.MaxScanMessages)...)
 	f.sendMany("large", admin.MaxScanBytes>>23, bourse.Message{Body: make([]byte, 1<<23)})
 	for queue, n := range map[string]float64{"many": admin.MaxScanMessages, "large": admin.MaxScanBytes >> 23} {
-		f.send(queue, bourse.Message{ID: "last"})
-		page := f.ok("GET /queues/" + queue + "/messages?id=last")
+		f.send(queue, bourse.Message{Headers: map[string]any{"last": true}})
+		page := f.ok("GET /queues/" + queue + "/messages?header=last")
 		assert.Equal(t, n, page["scanned"])
 		assert.Empty(t, page["messages"])
-		f.ok("GET /queues/"+queue+"/summary?id=last&after="+page.text("next")).has(t, `{"matched":1,"scanned":1,"next":null}`)
-		f.ok("POST /queues/"+queue+"/cancel?id=last").has(t, `{"done":1,"complete":true}`)
+		f.ok("GET /queues/"+queue+"/summary?header=last&after="+page.text("next")).has(t, `{"matched":1,"scanned":1,"next":null}`)
+		f.ok("POST /queues/"+queue+"/cancel?header=last").has(t, `{"done":1,"complete":true}`)
 	}
 }
 

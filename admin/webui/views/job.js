@@ -28,7 +28,7 @@ export function jobView(params, signal) {
   }
 
   function unknown() {
-    if (job.searching) return panel(null, empty("Searching…", "The first lookup in a long queue, or one in a long history, takes a moment."));
+    if (job.searching) return panel(null, empty("Searching…", "A long history, or the first lookup in a long queue, takes time."));
     const why = job.keepsHistory || job.settings?.status ? "The queue has no job with this ID, or no longer remembers how it ended."
       : "No such job is in the queue or among its dead letters. The queue keeps no status and no history of finished jobs.";
     return !job.failure && panel(null, empty("No such job", why, null,

@@ -52,7 +52,7 @@ var jobHistories = []jobHistory{
 		l.add(bourse.Message{ID: id})
 		at := l.scan(id)[0].Locator
 		require.NoError(l, l.next().Edit(l.ctx, at, func(m *bourse.Message) error {
-			m.Body = []byte("edited")
+			m.Body = []byte(`{"tested":1,"edited":1}`)
 			return nil
 		}))
 		require.NoError(l, l.next().SetPriority(l.ctx, at, 1))
@@ -92,7 +92,11 @@ func crossLookups(c *callers, shards int, backlog bourse.Message) {
 		require.ErrorIs(c, err, bourse.ErrNotFound)
 	}
 	l := &lookups{callers: c}
-	l.check("backlog 150")
+	l.measure("Job of the backlog", func(b *bourse.Broker) {
+		j, err := b.Job(c.ctx, c.q, "backlog 150")
+		require.NoError(c, err)
+		require.Equal(c, "backlog 150", j.ID)
+	})
 	for _, l.early = range []bool{false, true} {
 		for _, h := range jobHistories {
 			id := fmt.Sprint(h.name, " ", l.early)
@@ -117,9 +121,9 @@ func (l *lookups) measure(name string, call func(*bourse.Broker)) {
 	}
 }
 
-// scan returns the jobs with an ID, without telling the broker the ID.
+// scan returns the jobs with an ID, without telling the broker the ID. The arguments only keep the backlog out of the answer.
 func (l *lookups) scan(id string) []bourse.JobRecord {
-	page, err := l.next().Jobs(l.ctx, bourse.JobQuery{Queues: []string{l.q}, Limit: 1000})
+	page, err := l.next().Jobs(l.ctx, bourse.JobQuery{Queues: []string{l.q}, Args: []string{"tested=1"}})
 	require.NoError(l, err)
 	require.Empty(l, page.Next)
 	return slices.DeleteFunc(page.Jobs, func(j bourse.JobRecord) bool { return j.ID != id })
@@ -173,6 +177,7 @@ func (l *lookups) peek(id string) {
 }
 
 func (l *lookups) add(m bourse.Message) {
+	m.Body = []byte(`{"tested":1}`)
 	l.enqueue(l.q, m)
 	l.peek(m.ID)
 }
