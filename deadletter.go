@@ -219,7 +219,7 @@ type replay struct {
 type replayResult struct {
 	backend.ReplayOutcome
 	err  error   // ends the Replay
-	took instant // the duration of its batch
+	took instant // from the end of the batch before to the end of its own
 }
 
 func (r *replay) run(ctx context.Context, from string) error {
@@ -409,19 +409,20 @@ func (r *replay) pace(ctx context.Context) error {
 // form the next batch. After an error it submits no more.
 func (r *replay) send(ctx context.Context) {
 	var err error
+	last := r.start
 	for first := range r.moves {
 		batch := append(make([]backend.Revision, 0, 1+len(r.moves)), *first)
 		for len(r.moves) > 0 {
 			batch = append(batch, *<-r.moves)
 		}
 		var outcomes []backend.ReplayOutcome
-		began := r.b.clock.Now()
 		if err == nil {
 			outcomes, err = r.b.backend.Replay(ctx, batch)
 		} else {
 			outcomes = make([]backend.ReplayOutcome, len(batch))
 		}
-		took := r.b.clock.Now() - began
+		took := r.b.clock.Now() - last
+		last += took
 		for _, o := range outcomes {
 			r.results <- replayResult{o, err, took}
 		}
