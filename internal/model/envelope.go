@@ -72,11 +72,23 @@ func (m *Envelope) DecodeAfterAttributes(r *wire.Reader) {
 // Find decodes the message of a command that holds a single one: a publish, a blocked publish, a move, an edit, a replay, a run of a
 // schedule or a transfer. m must be the zero value.
 func (m *Envelope) Find(cmd []byte) error {
+	r := readerAtTargets(cmd)
+	return m.findBehindTargets(&r)
+}
+
+// MessageOf returns the part of cmd that Find would decode.
+func MessageOf(cmd []byte) ([]byte, error) {
+	r := readerAtTargets(cmd)
+	skipTargets(&r)
+	return r.Rest(), r.Err()
+}
+
+func readerAtTargets(cmd []byte) wire.Reader {
 	r := wire.NewReader(cmd)
 	kind := CommandKind(r.Byte())
 	r.Uint64()
 	kind.SkipToTargets(&r)
-	return m.findBehindTargets(&r)
+	return r
 }
 
 // FindPlain is a fast Find for the most common case: a message that was published to one queue and has no optional fields. For any other

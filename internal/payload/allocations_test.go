@@ -2,6 +2,7 @@ package payload_test
 
 import (
 	"cmp"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/internal/test/sample"
@@ -40,6 +42,37 @@ func TestCompressDoesNotAllocate(t *testing.T) {
 			t.Error(len(env.Body), cmp.Or(err, payload.ErrCompressed))
 		}
 	}), 0.2)
+}
+
+// oneCommand is a log that has the same command at each position.
+type oneCommand []byte
+
+func (c oneCommand) Read(_ logapi.Ref, _ int, dst []byte) ([]byte, error) {
+	return append(dst, c...), nil
+}
+
+func TestReadingAWideFanoutDoesNotAllocateItsTargets(t *testing.T) {
+	cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, 1), slices.Repeat([]model.QueueID{300}, 1000))
+	cmd = model.AppendMessage(cmd, &model.Message{Exchange: "all", Body: []byte("body")}, model.MessageID{Instance: 1, Number: 2}, nil)
+	reader := payload.Reader{Log: oneCommand(cmd)}
+	var in payload.Slab
+	read := make([]model.Message, 1000)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	for i := range read {
+		if _, err := reader.Read(&in, 0, 0, uint32(len(cmd)), &read[i]); err != nil {
+			t.Fatal(err)
+		}
+	}
+	runtime.ReadMemStats(&after)
+	require.Equal(t, "body", string(read[0].Body))
+	clear(read[1].Body) // the others must not share it
+	for _, m := range read[2:] {
+		require.Equal(t, read[0], m)
+	}
+	if !raceDetected() {
+		require.Less(t, int(after.TotalAlloc-before.TotalAlloc), len(read)*len(cmd)/4)
+	}
 }
 
 // raceDetected reports whether the race detector is on.

@@ -25,6 +25,9 @@ type Slab struct {
 	// Sequential says that the next message follows the previous one in the log. Memory that the log hands out then holds only this
 	// consumer's messages.
 	Sequential bool
+
+	// manyTargets says that the last message had a long list of targets, which the next is expected to have too.
+	manyTargets bool
 }
 
 // Rewind reuses the memory. Nothing may refer to the messages that were read into it.
@@ -138,17 +141,47 @@ func (r *Reader) readEnvelope(env *model.Envelope, in *Slab, ref logapi.Ref, par
 	if known > maxUncheckedReadBytes {
 		known = 0
 	}
+	if in != nil && in.manyTargets && size <= MostInSlab {
+		return r.readWithoutTargets(env, in, ref, size)
+	}
 	cmd, err = r.Log.Read(ref, known, in.alloc(int(size)+model.MessageRoom))
 	if err == nil {
 		err = env.Find(cmd)
 	}
+	if in != nil && len(cmd)-len(env.Body) > manyTargetsBytes {
+		found, _ := model.MessageOf(cmd) // Find has reported an error
+		in.manyTargets = len(cmd)-len(found) > manyTargetsBytes
+	}
 	return cmd, err
+}
+
+// manyTargetsBytes is the size of a list of targets from which a second copy of the message costs less than memory for the list.
+const manyTargetsBytes = 256
+
+// readWithoutTargets keeps only the message of a command. The targets of a wide fanout are larger than a small message, and each of its
+// queues would otherwise allocate them for each delivery.
+func (r *Reader) readWithoutTargets(env *model.Envelope, in *Slab, ref logapi.Ref, size uint32) (b []byte, err error) {
+	whole, _ := commandBuffers.Get().(*[]byte) // The pool holds no other type.
+	defer commandBuffers.Put(whole)
+	*whole, err = r.Log.Read(ref, int(size), (*whole)[:0])
+	if err != nil {
+		return nil, err
+	}
+	found, err := model.MessageOf(*whole)
+	if err != nil {
+		return nil, err
+	}
+	in.manyTargets = len(*whole)-len(found) > manyTargetsBytes
+	b = append(in.alloc(len(found)+model.MessageRoom), found...)
+	message := wire.NewReader(b)
+	env.Decode(&message)
+	return b, message.Err()
 }
 
 // readPart reads a part of a transaction into memory of its own.
 func (r *Reader) readPart(env *model.Envelope, in *Slab, ref logapi.Ref, part uint8, size uint32) (b []byte, err error) {
-	whole, _ := transactionBuffers.Get().(*[]byte) // The pool holds no other type.
-	defer transactionBuffers.Put(whole)
+	whole, _ := commandBuffers.Get().(*[]byte) // The pool holds no other type.
+	defer commandBuffers.Put(whole)
 	*whole, err = r.Log.Read(ref, 0, (*whole)[:0])
 	if err != nil {
 		return nil, err
@@ -181,5 +214,5 @@ func fill(m *model.Message, cmd []byte, env *model.Envelope) (deaths []model.Dea
 // minDetachedBytes is the body size from which copying the other fields of the message is negligible in comparison.
 const minDetachedBytes = 16 << 10
 
-// transactionBuffers holds buffers for reading a whole transaction when only one of its parts is needed.
-var transactionBuffers = sync.Pool{New: func() any { return new([]byte) }}
+// commandBuffers holds buffers for reading a whole command when only a part of it is needed.
+var commandBuffers = sync.Pool{New: func() any { return new([]byte) }}
