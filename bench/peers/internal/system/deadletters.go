@@ -38,7 +38,7 @@ func (c *bourseClient) FillSource(ctx context.Context, next func([]byte) []byte)
 	return streamTo(ctx, c.publisher(0), c.source, next)
 }
 
-func (c *bourseClient) Reject(ctx context.Context, n int) error {
+func (c *bourseClient) Reject(ctx context.Context, n int, await func() error) error {
 	s, err := c.publisher(0).Subscribe(ctx, c.source, bourse.SubscribeOptions{Prefetch: workload.InFlight})
 	if err != nil {
 		return err
@@ -49,6 +49,9 @@ func (c *bourseClient) Reject(ctx context.Context, n int) error {
 		if err == nil {
 			err = d.Reject("")
 		}
+	}
+	if err == nil {
+		err = await()
 	}
 	return errors.Join(err, s.Close())
 }
@@ -71,7 +74,7 @@ func (c *amqpClient) FillSource(ctx context.Context, next func([]byte) []byte) e
 	return c.publishers[0].stream(ctx, amqpSource, next)
 }
 
-func (c *amqpClient) Reject(ctx context.Context, n int) error {
+func (c *amqpClient) Reject(ctx context.Context, n int, await func() error) error {
 	ch, err := c.open(func(ch *amqp091.Channel) error { return ch.Qos(workload.InFlight, 0, false) })
 	if err != nil {
 		return err
@@ -79,6 +82,9 @@ func (c *amqpClient) Reject(ctx context.Context, n int) error {
 	deliveries, err := ch.ConsumeWithContext(ctx, amqpSource, "", false, false, false, false, nil)
 	for ; n > 0 && err == nil; n-- {
 		err = (<-deliveries).Reject(false) // that fails if the consumer has ended
+	}
+	if err == nil {
+		err = await()
 	}
 	return errors.Join(err, ch.close())
 }

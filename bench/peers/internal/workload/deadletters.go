@@ -17,8 +17,9 @@ const maxDeadLetters = 30_000
 type Rejecter interface {
 	// FillSource declares the source, and is Stream for it.
 	FillSource(ctx context.Context, next func(reuse []byte) []byte) error
-	// Reject consumes n messages of the source, and rejects each.
-	Reject(ctx context.Context, n int) error
+	// Reject consumes n messages of the source, and rejects each. Then it calls await, and only then ends the consumer, because
+	// RabbitMQ may drop the last rejects of a channel that closes.
+	Reject(ctx context.Context, n int, await func() error) error
 	// Ready returns the number of messages in queue 0.
 	Ready(ctx context.Context) (int, error)
 }
@@ -41,8 +42,7 @@ func deadLetters(ctx context.Context, t Target, o Options) (s results.Sample, er
 	}
 	s.Messages = l.total()
 	arrived := 0
-	err = t.measure(&s, func() error {
-		err := r.Reject(ctx, s.Messages)
+	await := func() (err error) {
 		for err == nil {
 			arrived, err = r.Ready(ctx)
 			if err != nil || arrived >= s.Messages {
@@ -51,8 +51,8 @@ func deadLetters(ctx context.Context, t Target, o Options) (s results.Sample, er
 			err = pause(ctx, 10*time.Millisecond)
 		}
 		return err
-	})
-	if err != nil {
+	}
+	if err := t.measure(&s, func() error { return r.Reject(ctx, s.Messages, await) }); err != nil {
 		return s, fmt.Errorf("only %d of %d confirmed messages were dead-lettered: %w", arrived, s.Messages, err)
 	}
 	return s, nil

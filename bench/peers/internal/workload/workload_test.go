@@ -121,11 +121,11 @@ func (m *memory) FillSource(ctx context.Context, next func([]byte) []byte) error
 }
 func (m *memory) Ready(context.Context) (int, error) { return len(m.queues[0]), nil }
 
-func (m *memory) Reject(context.Context, int) error {
+func (m *memory) Reject(_ context.Context, _ int, await func() error) error {
 	for len(m.queues[1]) > 0 {
 		m.queues[0] <- <-m.queues[1]
 	}
-	return nil
+	return await()
 }
 
 func (m *memory) CheckLeader() error { return m.leaderErr }
