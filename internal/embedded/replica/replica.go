@@ -120,7 +120,7 @@ func newLocal(env *Env, session uint32) *Replica {
 
 // assemble makes the parts of a replica, and gives each the other parts that it needs.
 func assemble(env *Env, m *machine.Machine, log *commandlog.Log, base *Replica) *Replica {
-	if env.Mode.Alone() && m.Role == machine.RoleQueue { // its log is in memory and is never replayed, so it needs no command for this
+	if !log.FollowsRules() { // its log is in memory and is never replayed, so it needs no command for this
 		m.SetRules(machine.RulesLatest)
 	}
 	state := replicastate.New(&env.Env, m)
