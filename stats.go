@@ -26,7 +26,7 @@ type Stats struct {
 	Parked uint64
 	// LogDropped counts the log records that were lost because the handler of Options.Logger was too slow or panicked.
 	LogDropped uint64
-	Storage    StorageStats // of the local log; zero with another Engine
+	Storage    StorageStats // of the local log; zero in a cluster
 	Disk       DiskStats    // of a single process or of this node; zero in memory
 	Offsite    OffsiteStats // zero without Options.Offsite
 	Memory     MemoryStats

@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
@@ -76,10 +75,6 @@ type Broker struct {
 
 // Open recovers the queues of e and starts the background goroutines. After an error the caller must close e.
 func Open(ctx context.Context, e logapi.Engine, opts Options) (*Broker, error) {
-	kind := e.Placement()
-	if kind != logapi.OneShard && kind != logapi.ShardPerQueue {
-		return nil, engine.Invalid("Options.Engine", "its placement is %d, which is neither OneShard nor ShardPerQueue", kind)
-	}
 	b := &Broker{opts: opts, engine: e, stopped: make(chan struct{})}
 	b.getter = newGetter(b, model.ClientLease{})
 	b.Clock = opts.Clock

@@ -33,7 +33,7 @@
 // The modes:
 //
 //   - mode.go: the Mode interface, and what its implementations share
-//   - singleprocess.go, leaderonly.go, clusternode.go: those implementations
+//   - singleprocess.go, clusternode.go: those implementations
 //   - restored.go: the first start of a single process on a restored or an empty directory
 //   - session.go: a node's session, its lease and its consumers
 //   - endedsessions.go: removing the consumers of sessions that have ended

@@ -98,7 +98,7 @@ func (rs *Set) setMode() {
 		return
 	}
 	e, _ := rs.engine.Base().(*localengine.Engine) // NewBroker refuses any other
-	rs.Mode = &singleProcess{leaderOnly: leaderOnly{base}, engine: e}
+	rs.Mode = &singleProcess{modeBase: base, engine: e}
 	rs.Directory = e
 	rs.env.LostLog = engine.ErrStorage
 	rs.env.Disk = e.Disk()

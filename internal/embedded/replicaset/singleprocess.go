@@ -4,24 +4,64 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // singleProcess is the mode of one process on the local engine. It leads every replica from the start until its log fails.
 type singleProcess struct {
-	leaderOnly
+	modeBase
 	engine   *localengine.Engine
 	handover bucketHandover
 }
 
-func (*singleProcess) Alone() bool { return true }
+func (*singleProcess) Alone() bool                                { return true }
+func (*singleProcess) KnowsTime(uint64) bool                      { return true }
+func (*singleProcess) AnyNode() bool                              { return false }
+func (*singleProcess) SyncsFirst() bool                           { return false }
+func (*singleProcess) AwaitReadyUnlessFull(context.Context) error { return nil }
+func (*singleProcess) AwaitReady(context.Context) error           { return nil }
+func (*singleProcess) Joining() bool                              { return false }
+func (*singleProcess) mayBeStale() bool                           { return false }
+func (*singleProcess) Stalled(uint64) (is, can bool)              { return false, false }
+func (*singleProcess) LowOnSpace() bool                           { return false }
+func (*singleProcess) DiskFullErr() error                         { return nil }
+func (*singleProcess) unconfirmedErr() error                      { return nil }
+func (*singleProcess) LimitClose(context.Context) func() bool     { return func() bool { return false } }
+
+func (*singleProcess) BeforeLead(uint64, *machine.Machine) func() bool     { return nil }
+func (*singleProcess) Lease(uint64, *machine.Machine) time.Duration        { return 0 }
+func (*singleProcess) Applied(*machine.Machine, []logapi.Entry, bool) bool { return false }
+func (*singleProcess) IsNew(cmd []byte) bool                               { return cmd == nil }
+func (m *singleProcess) WallCorrection() model.Instant                     { return m.env.Clock.Correction() }
+
+func (m *singleProcess) Session() model.SessionID { return m.id }
+func (*singleProcess) NewConsumer(r *replica.Replica) model.ConsumerID {
+	return r.Leader.NextConsumerID()
+}
+func (*singleProcess) OutageEnded() model.Instant                        { return 0 }
+func (*singleProcess) NodeSession() uint32                               { return 0 }
+func (*singleProcess) SessionContext(model.ConsumerID) context.Context   { return context.Background() }
+func (*singleProcess) OwnsDelivery(model.ConsumerID, model.Instant) bool { return true }
+
+func (*singleProcess) Grouping() topology.Grouping                              { return topology.Grouping{} }
+func (*singleProcess) LookUpCurrent(_ context.Context, look func() error) error { return look() }
+func (*singleProcess) confirmRoutes(uint64)                                     {}
+func (*singleProcess) AwaitRoutes(context.Context, uint64) error                { return nil }
+func (*singleProcess) AddQueueStats(*replica.Replica, *backend.QueueStats)      {}
+
+func (*singleProcess) UnlessDiskFull(ctx context.Context, wait func(context.Context) error) error {
+	return wait(ctx)
+}
 
 func (m *singleProcess) start() {
 	m.logEmptyStart()
@@ -104,8 +144,5 @@ func (m *singleProcess) Health() backend.Health {
 		why = cmp.Or(why, "the log has failed: check the disk, then restart the process")
 		return backend.Health{Live: replaced && live, SafeToStop: true, WhyNotReady: why}
 	}
-	h := m.leaderOnly.Health()
-	h.WhyNotReady = cmp.Or(h.WhyNotReady, why)
-	h.Ready = h.WhyNotReady == ""
-	return h
+	return m.health(logapi.Report{}, why)
 }
