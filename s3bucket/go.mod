@@ -3,7 +3,7 @@ module github.com/boursemq/bourse/s3bucket
 go 1.26.0
 
 require (
-	github.com/boursemq/bourse v0.0.0-20270108185400-003224056bb7
+	github.com/boursemq/bourse v0.0.0-20270108213651-8f7780779149
 	github.com/minio/minio-go/v7 v7.4.1
 	github.com/stretchr/testify v1.12.1
 	gopkg.in/ini.v1 v1.67.3
