@@ -106,7 +106,7 @@ type Handle struct{ all Parts }
 // NewHandle returns the handle for p.
 func NewHandle(p Parts) Handle { return Handle{all: p} }
 
-func (h *Handle) parts() Parts { return h.all }
+func (h *Handle) parts() Parts { return h.all } //nolint:unused // it completes the nodes of other packages
 
 // PartsOf returns the parts of a node.
 func PartsOf(n ClusterNode) Parts { return n.parts() }

@@ -38,6 +38,13 @@ func (p home) options(t require.TestingT, clock *bourse.TestClock, fs *storage.M
 	return o
 }
 
+// requireFreed checks that the messages of a queue have left the log with it. A log of its own is closed as it is, and frees nothing.
+func (p home) requireFreed(t require.TestingT, b *bourse.Broker) {
+	if !p.own {
+		require.Zero(t, inspect.Stats(t, b).Storage.References)
+	}
+}
+
 // exists reports whether b has the queue.
 func exists(b *bourse.Broker, queue string) bool {
 	_, ok := inspect.QueueStats(inspect.OrPanic, b, queue)
@@ -168,7 +175,7 @@ func TestSemanticsExpiresAsDelete(t *testing.T) {
 			require.True(t, exists(b, "q"))
 			advance(t, b, clock, 1)
 			ends(t, b, "q")
-			require.Zero(t, inspect.Stats(t, b).Storage.References)
+			p.requireFreed(t, b)
 		})
 	}
 }
@@ -215,7 +222,7 @@ func TestSemanticsExpiresOverRestarts(t *testing.T) {
 				awaitServed(ctx, b) // the end of the last session has its time from the clock
 				if c.left == 0 {
 					ends(t, b, "q")
-					require.Zero(t, inspect.Stats(t, b).Storage.References)
+					p.requireFreed(t, b)
 					require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", Expires: lease}))
 					require.Zero(t, stats(t, b, "q").Ready)
 					c.left = lease

@@ -56,8 +56,8 @@ func TestEveryCallThatSharesMemoryIsClassified(t *testing.T) {
 	var classified []string
 	for _, names := range map[string]string{
 		"reusedArguments checks it":                             "Declare Browse SetResult SaveProgress",
-		"it encodes its declarations like Declare":              "Update Reconcile Delete DeleteIf Check CheckContext",
-		"it reads its arguments before it returns":              "Activity ActivityContext Jobs Replay Backup",
+		"it encodes its declarations like Declare":              "Update Reconcile Delete DeleteIf CheckContext",
+		"it reads its arguments before it returns":              "ActivityContext Jobs Replay Backup",
 		"it copies the weights; a MiddlewareChain is immutable": "Work WorkOne WorkQueues StartWork StartWorkQueues",
 		"its argument is a delivery, which the broker has made": "Seen Done",
 	} {
