@@ -250,6 +250,7 @@ var cases = []func(*callers){
 
 	// replaylimits.go
 	replayEvictsNothing,
+	replayOfManyKeepsTheirOrder,
 	editEvictsNothing,
 	retryEvictsNothing,
 	retryFromMemoryEvictsNothing,

@@ -10,6 +10,37 @@ import (
 	"github.com/boursemq/bourse/flow"
 )
 
+// replayOfManyKeepsTheirOrder replays more dead letters than one call of a remote client may move.
+func replayOfManyKeepsTheirOrder(c *callers) {
+	const n = 500
+	c.declare(bourse.Queue{Name: c.q, DeadLetter: bourse.DeadLetter{RoutingKey: c.x}}, bourse.Queue{Name: c.x})
+	var messages []bourse.Message
+	var want []string
+	for i := range n {
+		want = append(want, fmt.Sprint(i))
+		messages = append(messages, bourse.Message{RoutingKey: c.q, Body: []byte(want[i])})
+	}
+	require.NoError(c, c.next().PublishBatch(c.ctx, messages))
+	// settleAll takes all messages of the queue, and returns their bodies.
+	settleAll := func(settle func(*bourse.Delivery) error) (bodies []string) {
+		s := c.subscribe(c.q, bourse.SubscribeOptions{Prefetch: n})
+		for range n {
+			d, err := s.Next(c.ctx)
+			require.NoError(c, err)
+			bodies = append(bodies, string(d.Body))
+			require.NoError(c, settle(d))
+		}
+		require.NoError(c, s.Close())
+		return bodies
+	}
+	settleAll(func(d *bourse.Delivery) error { return d.Reject("no") })
+	c.ready(c.x, n)
+	done, err := c.next().Replay(c.ctx, c.x, bourse.ReplayOptions{})
+	require.NoError(c, err)
+	require.Equal(c, n, done.Moved)
+	require.Equal(c, want, settleAll((*bourse.Delivery).Ack))
+}
+
 // replayEvictsNothing replays three dead letters into a queue that has one live message and room for one more.
 func replayEvictsNothing(c *callers) {
 	body := make([]byte, 1000)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -85,18 +86,25 @@ func (c *Client) Replace(ctx context.Context, rev backend.Revision) (bool, error
 }
 
 func (c *Client) Replay(ctx context.Context, moves []backend.Revision) ([]backend.ReplayOutcome, error) {
-	var a protocol.Replaying
-	var origin uint64 // they come from one Browse
-	for i := range moves {
-		a.Moves = append(a.Moves, moves[i].Locator)
-		origin = takeOrigin(&a.Moves[i].Origin)
-	}
-	r := newCall(protocol.Replay, a)
-	r.origin = origin
-	got, err := exchange[[]backend.ReplayOutcome](ctx, c, r, nil)
 	outcomes := make([]backend.ReplayOutcome, len(moves))
-	copy(outcomes, got)
-	return outcomes, err
+	done := 0
+	for some := range slices.Chunk(moves, protocol.MaxMoves) { // one call at a time, to keep their order
+		var a protocol.Replaying
+		var origin uint64 // they come from one Browse
+		for i := range some {
+			a.Moves = append(a.Moves, some[i].Locator)
+			origin = takeOrigin(&a.Moves[i].Origin)
+		}
+		r := newCall(protocol.Replay, a)
+		r.origin = origin
+		got, err := exchange[[]backend.ReplayOutcome](ctx, c, r, nil)
+		copy(outcomes[done:done+len(some)], got)
+		if err != nil {
+			return outcomes, err
+		}
+		done += len(some)
+	}
+	return outcomes, nil
 }
 
 func (c *Client) Compact(ctx context.Context) error {

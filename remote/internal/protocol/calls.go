@@ -297,3 +297,6 @@ type Placing struct {
 	Replicas int
 	Paused   bool
 }
+
+// MaxMoves limits the messages in one Replay, since the server reads them all at once.
+const MaxMoves = 64

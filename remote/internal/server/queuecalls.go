@@ -227,12 +227,9 @@ func (c *session) replace(ctx context.Context, a protocol.Replacing) (bool, erro
 	return c.backend.Replace(ctx, r)
 }
 
-// maxMoves limits the messages in one Replay, since the server reads them all at once.
-const maxMoves = 64
-
 func (c *session) replay(ctx context.Context, a protocol.Replaying) ([]backend.ReplayOutcome, error) {
-	if len(a.Moves) > maxMoves {
-		return nil, engine.Invalid("Moves", "has %d, the limit is %d", len(a.Moves), maxMoves)
+	if len(a.Moves) > protocol.MaxMoves {
+		return nil, engine.Invalid("Moves", "has %d, the limit is %d", len(a.Moves), protocol.MaxMoves)
 	}
 	ctx = outbound.WithAccount(ctx, nil) // the answer has no bodies
 	outcomes := make([]backend.ReplayOutcome, len(a.Moves))
