@@ -214,13 +214,13 @@ func (f *forwarder) prepare(task *forwardTask) (*move, error) {
 		m.logMissedDeadline(def)
 		return nil, nil
 	}
-	if task.term != m.source.DeadLetters.Term() || !m.source.Transfers.IsDying(task.Queue, task.Seq) {
-		return nil, nil // the leader has changed, or the message has left; its body may be gone by now
+	if task.term != m.source.DeadLetters.Term() {
+		return nil, nil // the leader has changed
 	}
 	m.from = def
 	if err := m.readWithRecord(); err != nil {
-		if !m.source.Transfers.IsDying(task.Queue, task.Seq) {
-			return nil, nil // it was cancelled meanwhile
+		if errors.Is(err, replica.ErrNotPending) || !m.source.Transfers.IsDying(task.Queue, task.Seq) {
+			return nil, nil // the message has left, or was cancelled meanwhile
 		}
 		if isTemporaryReadError(err) {
 			f.retryLater(&m.task, err)

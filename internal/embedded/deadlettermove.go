@@ -3,6 +3,7 @@ package embedded
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -322,6 +323,9 @@ func (m *move) read() (err error) {
 
 func (m *move) readWithRecord() (err error) {
 	m.dying, err = m.source.Transfers.Dying(m.task.Queue, m.task.Seq)
+	if errors.Is(err, replica.ErrNotPending) { // its body may be gone by now
+		return err
+	}
 	if err := cmp.Or(m.read(), err); err != nil {
 		return err
 	}

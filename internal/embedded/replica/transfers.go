@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/payload"
 )
 
 // Transfers moves messages from this replica to another one: dead letters, replayed dead letters, runs of schedules, and the event batches
@@ -73,12 +74,22 @@ type Dying struct {
 	Copies   []model.QueueID // the targets in the same log that have stored it
 }
 
-// Dying looks up such a message. It is for the leader, and asks no host.
+// Dying looks up such a message, and returns ErrNotPending if it has left. It is for the leader, and asks no host. During a burst the log
+// mostly holds the replica lock, so Dying takes it only once.
 func (t *Transfers) Dying(queue model.QueueID, seq uint64) (d Dying, err error) {
-	t.state.InQueue(queue, func(q *machine.Queue) {
+	dies := false
+	err = t.readValues(queue, func(q *machine.Queue) func(*payload.Values) {
+		dies = q.IsDying(seq)
+		if !dies {
+			return nil
+		}
 		d = Dying{Position: q.DyingPosition(seq), Copies: q.CopiesOf(seq)}
+		stored, pins := q.Carried(d.Position)
+		return func(v *payload.Values) { d.Carried = v.Carried(stored, pins) }
 	})
-	d.Carried, err = t.readCarried(queue, d.Position)
+	if !dies {
+		return d, ErrNotPending
+	}
 	return d, err
 }
 
