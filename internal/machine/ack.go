@@ -24,7 +24,7 @@ func (q *Queue) ack(id model.ConsumerID, tag uint64, slot model.SlotID, result s
 	holder := q.ledger.At(s).Holder()
 	how := ending{fate: model.FateDone, last: q.attemptIn(s, ran), text: result}
 	e := q.endDelivery(s)
-	q.consumers.NoteSuccess(holder, q.now)
+	q.noteSuccess(holder, &e)
 	q.consumers.Fix(holder)
 	q.Count.Acked++
 	q.recordDone(&e, result)
@@ -42,7 +42,7 @@ func (q *Queue) ackUpTo(id model.ConsumerID, tag uint64, out []Effect) (uint64, 
 	for c.Oldest() != model.NoSlot && q.ledger.At(c.Oldest()).Tag() <= tag {
 		how := ending{fate: model.FateDone, last: q.attemptIn(c.Oldest(), 0)}
 		e := q.endDelivery(c.Oldest())
-		q.consumers.NoteSuccess(c, q.now)
+		q.noteSuccess(c, &e)
 		q.recordDone(&e, "")
 		out = q.finish(e, &how, out)
 		n++
@@ -91,7 +91,7 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 	q.forgetCrashes(&e)
 	switch c.Kind {
 	case model.SettleDone:
-		q.consumers.NoteSuccess(holder, q.now)
+		q.noteSuccess(holder, &e)
 		q.Count.Acked++
 		q.addToInbox(c.Key)
 		q.recordDone(&e, c.Result)
@@ -105,12 +105,12 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 		if pause == 0 {
 			pause = q.consumers.WaitForPeer(holder, &e)
 		}
-		q.trackFailure(&e, c.Note)
+		q.trackFailure(holder, &e, c.Note)
 		q.noteError(&e, c.Note)
 		out = q.fail(e, pause, c.Note, out)
 	case model.SettleReject:
 		q.noteFailure(holder, &e)
-		q.trackFailure(&e, c.Note)
+		q.trackFailure(holder, &e, c.Note)
 		q.noteError(&e, c.Note)
 		e.Failures++
 		q.Count.Failed++
@@ -208,7 +208,7 @@ func (q *Queue) missDeadlines(out []Effect) []Effect {
 		q.consumers.Fix(holder)
 		q.noteFailure(holder, &e)
 		q.Count.TimedOut++
-		q.trackFailure(&e, model.ErrorDeadline)
+		q.trackFailure(holder, &e, model.ErrorDeadline)
 		q.noteError(&e, model.ErrorDeadline)
 		out = q.missDeadline(e, deadline, out)
 	}

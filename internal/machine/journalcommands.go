@@ -318,7 +318,7 @@ func (m *Machine) applyContinue(ref logapi.Ref, size int, r *wire.Reader, out []
 func (q *Queue) endForProgress(s model.SlotID) Entry {
 	holder := q.ledger.At(s).Holder()
 	e := q.endDelivery(s)
-	q.consumers.NoteSuccess(holder, q.now)
+	q.noteSuccess(holder, &e)
 	q.consumers.Fix(holder)
 	q.Count.Released++
 	return e

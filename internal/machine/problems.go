@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/machine/health"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -52,20 +53,25 @@ func (q *Queue) Problems(now model.Instant) (all []Problem) {
 }
 
 // appendFailingWorkers appends the consumers that fail every delivery, while another consumer has succeeded more recently than they have.
+// The jobs may be at fault instead, so other consumers must have completed some of the same jobs. Rejected jobs and those in a long backoff
+// cannot show that, so it is also enough that the consumers which succeed fail nothing.
 func (q *Queue) appendFailingWorkers(all []Problem, t *health.Troubles, now model.Instant) []Problem {
 	if now-t.Since() < health.RoundLength { // an outage reaches one consumer before the next
 		return all
 	}
 	var soundAt model.Instant
+	mixed := t.Workers.HasMixedResults(now)
 	for _, c := range q.consumers.All() {
 		if c.Streak() <= 1 {
 			soundAt = max(soundAt, c.AckedAt())
 		}
+		mixed = mixed || c.Streak() > 0 && c.Streak() < health.ManyFailures && now-c.FailedAt() < health.Recent
 	}
 	limit := len(all) + maxFailingWorkers
 	for _, c := range q.consumers.All() {
 		fails := c.Streak() >= health.ManyFailures && now-c.FailedAt() < health.Recent && now-c.AckedAt() >= health.RoundLength
-		if fails && c.Receives() && soundAt > c.AckedAt() && c.FailedAt()-soundAt < health.Recent && len(all) < limit {
+		atFault := t.Workers.OthersComplete(c.ID()) || !mixed && c.FailedJobs() >= health.ManyFailures
+		if fails && atFault && c.Receives() && soundAt > c.AckedAt() && c.FailedAt()-soundAt < health.Recent && len(all) < limit {
 			all = append(all, Problem{
 				JobProblem: model.JobProblem{Reason: model.ProblemWorkerFailing, Detail: t.LastError(), Count: int(c.Streak())}, Consumer: c.ID(),
 			})
@@ -135,8 +141,24 @@ func (q *Queue) groupsBehindRetries(found func(*groups.Group, Entry)) {
 
 // trackFailure records a nack, a reject or a missed deadline, before e.Failures counts it. The loss of a consumer is none of them: it fails
 // all unacked messages at once, and says nothing about most.
-func (q *Queue) trackFailure(e *Entry, text string) {
+func (q *Queue) trackFailure(c *ledger.Consumer, e *Entry, text string) {
 	q.health.NoteFailure(q.now, q.number(*e), e.Failures == 0, text)
+	if c.Streak() > 0 { // a Get has none
+		q.health.Troubles().Workers.NoteFailure(q.now, c.ID(), q.number(*e))
+	}
+}
+
+// noteSuccess records that a consumer has acked or suspended e. The caller must call Fix for the consumer.
+func (q *Queue) noteSuccess(c *ledger.Consumer, e *Entry) {
+	if t := q.health.Troubles(); t != nil {
+		if c.Streak() > 0 {
+			t.Workers.NoteRecovery(q.now, c.ID(), c.Streak())
+		}
+		if e.Failures > 0 {
+			t.Workers.NoteCompletion(q.number(*e))
+		}
+	}
+	q.consumers.NoteSuccess(c, q.now)
 }
 
 // trackSuccess records an ack or, if done is false, the suspension of a durable job.

@@ -26,6 +26,8 @@ type Tracker struct {
 
 // Troubles is what has recently gone wrong in a queue.
 type Troubles struct {
+	Workers Workers
+
 	since     model.Instant // when it was created
 	latest    model.Instant // of the latest failure or release
 	lastError string
@@ -35,6 +37,9 @@ type Troubles struct {
 
 // IsTroubled reports whether something has failed or kept returning lately.
 func (k *Tracker) IsTroubled() bool { return k.troubles != nil }
+
+// Troubles returns nil unless k IsTroubled.
+func (k *Tracker) Troubles() *Troubles { return k.troubles }
 
 // Since returns when the troubles began.
 func (t *Troubles) Since() model.Instant { return t.since }
@@ -88,6 +93,7 @@ func (t *Troubles) FailingSince(now model.Instant) model.Instant { return t.fail
 // Infer sets what a restart has lost: the latest error and, unless failingSince is 0, that most jobs have failed since then.
 func (t *Troubles) Infer(lastError string, failingSince model.Instant) {
 	t.lastError = lastError
+	t.Workers.recoveredAt = t.since // which is unknown
 	if failingSince != 0 {
 		t.failures.since = failingSince
 		t.failures.failedAt = t.since

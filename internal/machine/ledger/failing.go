@@ -53,6 +53,9 @@ func doubled(times uint32, limit time.Duration) model.Instant {
 // Streak returns how many deliveries c has failed since its last success.
 func (c *Consumer) Streak() uint32 { return c.failures.streak }
 
+// FailedJobs returns how many of those were the first failure of their message, up to BrokenJobs.
+func (c *Consumer) FailedJobs() uint32 { return c.failures.jobs }
+
 // FailedAt returns when c last failed one, if it has a streak.
 func (c *Consumer) FailedAt() model.Instant { return c.failures.at }
 

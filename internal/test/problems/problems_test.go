@@ -378,6 +378,67 @@ func TestNoWorkerIsBlamedIfAllFail(t *testing.T) {
 	})
 }
 
+// In each case one worker has a run of failures, and then the other one acks.
+func TestNoWorkerIsBlamedForJobsThatFailEverywhere(t *testing.T) {
+	rejectBad := func(d *bourse.Delivery) error {
+		if isBad(d) {
+			return d.Reject("bad")
+		}
+		return d.Ack()
+	}
+	for name, c := range map[string]struct {
+		queue  bourse.Queue
+		settle func(*bourse.Delivery) error
+		bad    int
+	}{
+		"retries of one job": {bourse.Queue{Name: "q", MaxRetries: 15}, nackIf(isBad), 1},
+		"many jobs":          {jobs, nackIf(isBad), 12},
+		"long backoff":       {hourly(), nackIf(isBad), 12},
+		"rejected":           {jobs, rejectBad, 12},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, c.queue, func(f *fixture) {
+				f.consume(c.settle)
+				f.consume(c.settle)
+				f.trickle(time.Duration(c.bad)*15*time.Second, 15*time.Second, bad)
+				elapse(15 * time.Second)
+				f.send(1, good)
+				elapse(3 * time.Minute)
+				require.Empty(f, f.logged("WARN", "worker_failing"))
+			})
+		})
+	}
+}
+
+func TestNoWorkerIsBlamedAfterAnOutage(t *testing.T) {
+	run(t, bourse.Queue{Name: "q", Retry: bourse.Backoff{Pauses: []time.Duration{time.Minute}}}, func(f *fixture) {
+		var over atomic.Bool
+		f.consume(nackIf(func(*bourse.Delivery) bool { return !over.Load() }))
+		f.consume(nackIf(func(*bourse.Delivery) bool { return !over.Load() }))
+		f.trickle(48*time.Second, 4*time.Second, good)
+		over.Store(true)
+		elapse(3 * time.Minute)
+		require.Zero(f, f.stats().Retrying)
+		require.Empty(f, f.logged("WARN", "worker_failing"))
+	})
+}
+
+func TestFailingWorkerAmongJobsThatFailEverywhere(t *testing.T) {
+	run(t, jobs, func(f *fixture) {
+		f.consume(nackIf(isBad))
+		id, _ := f.consume(func(d *bourse.Delivery) error { return d.Nack() })
+		for range 8 {
+			f.send(1, bad)
+			f.trickle(time.Minute, time.Second, good)
+		}
+		blamed := f.logged("WARN", "worker_failing")
+		require.NotEmpty(f, blamed)
+		for _, line := range blamed {
+			require.Contains(f, line, "consumer "+id)
+		}
+	})
+}
+
 // Goal: a broker in which nothing fails sets no timer for problems, and one whose problems have settled stops its timer.
 func TestIdleBrokerStaysIdle(t *testing.T) {
 	run(t, jobs, func(f *fixture) {
