@@ -9,6 +9,8 @@ import (
 	"unsafe"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
 )
 
 func TestHistoryIsBounded(t *testing.T) {
@@ -38,5 +40,23 @@ func TestHistoryIsBounded(t *testing.T) {
 	require.LessOrEqual(t, size(), 400)
 	for k, a := range h.axes {
 		require.Len(t, a.times, chartRanges[k].points)
+	}
+}
+
+// A node joins, and later reads the queue from a replica that lags. None of the 50 publishes in each sample goes through this node.
+func TestClusterChartsShowOnlyTraffic(t *testing.T) {
+	h := &history{queues: map[string]*historySeries{}, samples: -1}
+	for _, total := range []uint64{0, 800, 850, 840, 890} {
+		stats := bourse.Stats{Cluster: bourse.ClusterStats{Node: 4}}
+		if total > 0 {
+			stats.Queues = []bourse.QueueStats{
+				{Name: bourse.ParkingQueue, Enqueued: total}, {Name: "q", Enqueued: total, Acked: total, Failed: 800},
+			}
+		}
+		h.record(&snapshot{stats: stats}, nil)
+	}
+	for _, queue := range []string{"", "q"} {
+		j := h.toJSON(queue, 0)
+		require.Equal(t, [][]float64{{0, 10, 0, 10}, {0, 10, 0, 10}, {0, 0, 0, 0}}, [][]float64{j.Published, j.Acked, j.Failed})
 	}
 }

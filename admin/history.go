@@ -113,20 +113,27 @@ func (h *history) record(s *snapshot, sources map[string][]string) {
 		}
 	}
 	var all chartCounts
+	clustered := s.stats.Cluster.Node != 0
 	ready, waiting, unacked := 0, 0, 0
 	for i := range s.stats.Queues {
 		q := &s.stats.Queues[i]
 		series := h.queues[q.Name]
-		if series == nil {
+		isNew := series == nil
+		if isNew {
 			series = &historySeries{}
 			h.queues[q.Name] = series
 		}
-		moved := series.advance(chartCounts{q.Enqueued, q.Delivered, q.Acked, q.Failed, q.Dead})
-		if q.Stale || series.stale { // Stale totals may be zero, so a jump to or from them is not traffic.
+		moved, restarted := series.advance(chartCounts{q.Enqueued, q.Delivered, q.Acked, q.Failed, q.Dead})
+		// Stale totals may be zero, so a jump to or from them is not traffic. In a cluster a queue that only seems new may have a long
+		// past: this node has just learned of it, or now reads it from a replica that lags.
+		if q.Stale || series.stale || clustered && (isNew || restarted) {
 			moved = chartCounts{}
 		}
 		series.stale = q.Stale
 		h.recordLocked(series, moved, q.Ready, q.Unacked)
+		if q.Name == bourse.ParkingQueue {
+			moved[0] = 0 // Dead letters are no publishes.
+		}
 		for k := range all {
 			all[k] += moved[k]
 		}
@@ -136,7 +143,10 @@ func (h *history) record(s *snapshot, sources map[string][]string) {
 		}
 		unacked += q.Unacked
 	}
-	all[0] = h.broker.advance(chartCounts{s.stats.Published})[0] // A publish counts once, however many queues get it.
+	if !clustered { // A node knows only its own publishes, so a cluster shows the arrivals in all queues.
+		published, _ := h.broker.advance(chartCounts{s.stats.Published})
+		all[0] = published[0] // A publish counts once, however many queues get it.
+	}
 	h.recordLocked(&h.broker, all, ready, unacked)
 	h.recordLocked(&h.waiting, chartCounts{}, waiting, 0)
 	for name, series := range h.queues {
@@ -146,18 +156,19 @@ func (h *history) record(s *snapshot, sources map[string][]string) {
 	}
 }
 
-// advance returns by how much the totals have grown. If they have decreased, they belong to a new queue of the same name.
-func (s *historySeries) advance(totals chartCounts) (moved chartCounts) {
+// advance returns by how much the totals have grown. If they have decreased, it counts from zero, as for a new queue of the same name.
+func (s *historySeries) advance(totals chartCounts) (moved chartCounts, restarted bool) {
 	for k := range totals {
 		if totals[k] < s.totals[k] {
 			s.totals = chartCounts{}
+			restarted = true
 		}
 	}
 	for k := range totals {
 		moved[k] = totals[k] - s.totals[k]
 	}
 	s.totals = totals
-	return moved
+	return moved, restarted
 }
 
 func (h *history) recordLocked(s *historySeries, moved chartCounts, ready, unacked int) {

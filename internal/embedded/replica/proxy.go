@@ -20,6 +20,7 @@ func (r *Replica) Visit() {
 	r.State.Lock()
 	defer r.State.Unlock()
 	if !r.State.IsProxy() {
+		r.Stats.collectAllLocked()
 		r.State.SwitchRoleLocked()
 		r.Jobs.moveWatchesToHostLocked()
 	}
@@ -39,7 +40,7 @@ func (r *Replica) Host() {
 		return
 	}
 	r.State.SwitchRoleLocked()
-	r.Stats.forgetRemoteLocked()
+	r.Stats.becomeHostLocked()
 	r.Consumers.DropReadAheadLocked()
 	r.State.CopyClockLocked()
 	r.State.AnnounceLocked()

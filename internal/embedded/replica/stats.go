@@ -88,8 +88,11 @@ func (s *Stats) FailsAtHost(ctx context.Context, id model.QueueID) bool {
 	return q.Retrying > 0 && q.Ready+q.Unacked+q.Delayed+q.Dying >= model.LongBacklogMessages
 }
 
-// forgetRemoteLocked is called when the replica has become a host.
-func (s *Stats) forgetRemoteLocked() { s.remote = nil }
+// becomeHostLocked is called when the replica has become a host. What it has applied to catch up is no activity of the present.
+func (s *Stats) becomeHostLocked() {
+	s.remote = nil
+	s.state.MachineLocked().ForgetActivity()
+}
 
 // Queue fills in the statistics of a queue, with up to that many message groups. It returns false if the replica does not have the queue.
 func (s *Stats) Queue(id model.QueueID, now model.Instant, groups int, stats *backend.QueueStats) bool {
@@ -166,7 +169,7 @@ func (s *Stats) collectAllLocked() { s.collectLocked(s.state.MachineLocked().Ord
 
 // collectLocked collects the counters of some queues, and those of deleted queues.
 func (s *Stats) collectLocked(queues []*machine.Queue) {
-	if s.counting {
+	if s.counting && !s.state.IsProxy() {
 		s.env.Meters.Queues.Collect(s.env.Routes.Load(), &s.state.MachineLocked().Deleted, machine.CollectAll(queues))
 	}
 }

@@ -3,11 +3,21 @@ package cluster
 // Goal: the handler of package admin works at any node. Method: each request goes to another node than the last.
 
 import (
+	"encoding/json"
+	"fmt"
+	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/replicate"
 )
 
 func TestAdminAtAnyNode(t *testing.T) { simulate(t, testAdminAtAnyNode) }
@@ -67,5 +77,57 @@ func testAdminAtAnyNode(t *testing.T) {
 	turn = 2
 	if got := call("GET", "/queues/orders/messages", ""); !strings.Contains(got, `"type":"no_quorum"`) {
 		t.Errorf("without a majority: %s", got)
+	}
+}
+
+// A node joins a cluster whose queue has a past, and later gets a replica of that queue. Its charts and counters show only the present.
+func TestChartsOfANodeThatJoins(t *testing.T) {
+	for _, replicas := range []int{3, replicate.EveryNode} {
+		simulateCase(t, fmt.Sprint(replicas, " replicas"), func(t *testing.T) {
+			c, ctx := newJoinCluster(t, 3, 3), ctxOf(t)
+			c.base.Replicas = replicas
+			all := make([]*instance, 3)
+			together(len(all), func(i int) { all[i] = c.run(c.config(c.base.Join[i])) })
+			fail := func(n int) {
+				for range n {
+					_, err := all[0].broker.Enqueue(ctx, "q", bourse.Message{})
+					c.ok(err)
+					d, err := all[0].broker.Get(ctx, "q")
+					c.ok(err)
+					c.ok(d.Reject("past"))
+				}
+			}
+			c.put(all[0], "q", 0)
+			fail(20)
+			passes(time.Second)
+
+			joined := c.add(all...)
+			handler := admin.Handler(joined.broker, admin.Options{BehindLogin: true})
+			passes(12 * time.Second)
+			c.put(all[1], "q", 10)
+			c.take(all[2], "q", 10)
+			passes(6 * time.Second)
+			w := httptest.NewRecorder()
+			handler.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "/overview", nil))
+			var overview struct {
+				History struct{ Published, Acked, Failed []float64 }
+			}
+			c.ok(json.Unmarshal(w.Body.Bytes(), &overview))
+			h := overview.History
+			require.InDeltaSlice(t, []float64{2, 2, 0}, []float64{slices.Max(h.Published), slices.Max(h.Acked), slices.Max(h.Failed)}, 0.1)
+			require.Zero(t, inspect.Activity(t, joined.broker, "q").Queues[0].Failed)
+
+			stores := func(s bourse.QueueStats) bool { return s.Nodes == nil || slices.Contains(s.Nodes, joined.node.Node()) }
+			if stores(c.statsOf(joined, "q", func(bourse.QueueStats) bool { return true })) {
+				return
+			}
+			fail(20)
+			c.ok(all[0].broker.RemoveNode(ctx, all[2].node.Node()))
+			c.statsOf(joined, "q", stores)
+			c.settle(all[0], all[1], joined)
+			fail(1)
+			passes(time.Second)
+			require.EqualValues(t, 1, inspect.Activity(t, joined.broker, "q").Queues[0].Failed)
+		})
 	}
 }
