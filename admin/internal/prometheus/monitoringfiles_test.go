@@ -27,19 +27,29 @@ func metricFile(t *testing.T, name string) string {
 	return string(text)
 }
 
-// metricQueries returns the queries of the dashboard's panels.
-func metricQueries(t *testing.T) (all []string) {
-	var dashboard struct {
-		Panels []struct{ Targets []struct{ Expr string } }
-	}
+type panel struct {
+	Title   string
+	Targets []struct{ Expr, LegendFormat string }
+}
+
+func dashboardPanels(t *testing.T) []panel {
+	var dashboard struct{ Panels []panel }
 	require.NoError(t, json.Unmarshal([]byte(metricFile(t, "../../monitoring/dashboard.json")), &dashboard))
-	for _, p := range dashboard.Panels {
+	require.NotEmpty(t, dashboard.Panels)
+	return dashboard.Panels
+}
+
+// A query that does not aggregate draws a line for each instance, so its legend must tell them apart.
+func TestDashboardShowsAllInstances(t *testing.T) {
+	for _, p := range dashboardPanels(t) {
 		for _, target := range p.Targets {
-			all = append(all, target.Expr)
+			require.Contains(t, target.Expr, `job="$job"`)
+			require.NotContains(t, target.Expr, `instance="`)
+			if !strings.Contains(target.LegendFormat, "{{instance}}") {
+				require.Regexp(t, `^(histogram_quantile\(0\.\d+, )?(sum|max|min)\b`, target.Expr)
+			}
 		}
 	}
-	require.NotEmpty(t, all)
-	return all
 }
 
 // metricsOfAll is a scrape with every metric, those of a cluster too.
@@ -92,7 +102,6 @@ func TestMetricsInFiles(t *testing.T) {
 			}
 		}
 	}
-	metricQueries(t)
 
 	manual := metricFile(t, "../../../docs/reference/metrics.md") + metricFile(t, "../../../docs/reference/monitoring.md")
 	tests := metricFile(t, "../../monitoring/alerts_test.yml")
