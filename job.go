@@ -40,7 +40,7 @@ type JobRecord struct {
 
 	State      JobState
 	Finished   bool      // it has left its queue, so only the history has it
-	EnqueuedAt time.Time // when it arrived in this queue
+	EnqueuedAt time.Time // when it arrived in this queue, so for a dead letter when it died
 	At         time.Time // its latest event: the arrival, the start or failure of an attempt, or its end
 	Due        time.Time // JobScheduled, JobRetrying: when it becomes ready
 

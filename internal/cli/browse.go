@@ -80,9 +80,9 @@ func (c *call) showOne(api *apiClient, path string, raw bool) error {
 	t := newTable(c.out)
 	for _, field := range [][2]any{
 		{"queue", quoteName(queue)}, {"seq", m.Seq}, {"id", quoteName(m.ID)}, {"state", m.State}, {"exchange", quoteName(m.Exchange)},
-		{"routing key", quoteName(m.RoutingKey)}, {"group", quoteName(m.Group)}, {"priority", m.Priority}, {"enqueued", m.EnqueuedAt},
-		{"ready", m.ReadyAt}, {"expires", m.ExpiresAt}, {"deliveries", m.Deliveries}, {"failures", m.Failures},
-		{"size", formatBytes(m.Size)},
+		{"routing key", quoteName(m.RoutingKey)}, {"group", quoteName(m.Group)}, {"priority", m.Priority},
+		{m.arrivalLabel(), m.EnqueuedAt}, {"ready", m.ReadyAt}, {"expires", m.ExpiresAt}, {"deliveries", m.Deliveries},
+		{"failures", m.Failures}, {"size", formatBytes(m.Size)},
 		{"kind", quoteName(m.Kind)}, {"shard", quoteName(m.Shard)}, {"waiting", m.Waiting}, {"last error", m.lastError()},
 		{"max retries", string(m.MaxRetries)}, {"backoff", string(m.Retry)}, {"progress", m.Progress.counts()},
 		{"checkpoint", m.Progress.checkpoint()}, {"flow", quoteName(m.Flow)}, {"step", quoteName(m.Step)},

@@ -135,11 +135,15 @@ func (c *call) showRecord(api *apiClient, query url.Values) error {
 		return c.printJSON(answer)
 	}
 	j := answer.v
+	arrival := j.arrivalLabel()
+	if j.DiedIn != "" {
+		arrival = "died"
+	}
 	t := newTable(c.out)
 	for _, field := range [][2]string{
 		{"id", quoteName(j.ID)}, {"state", j.stateText()}, {"attempt", j.attemptText()},
 		{"queue", quoteName(j.Queue)}, {"seq", j.Seq}, {"died in", quoteName(j.DiedIn)},
-		{"kind", quoteName(j.Kind)}, {"group", quoteName(j.Group)}, {"flow", quoteName(j.Flow)}, {"enqueued", j.EnqueuedAt},
+		{"kind", quoteName(j.Kind)}, {"group", quoteName(j.Group)}, {"flow", quoteName(j.Flow)}, {arrival, j.EnqueuedAt},
 		{"latest event", j.At}, {"due", j.Due}, {"reason", j.Reason}, {"last error", j.lastError()},
 		{"progress", j.Progress.counts()}, {"checkpoint", j.Progress.checkpoint()},
 	} {

@@ -45,6 +45,9 @@ func TestJobRecords(t *testing.T) {
 		require.Equal(t, []any{"good"}, found("-state", "done", "good"))
 		require.Regexp(t, `work +bad +- +dead +1 +no\\x1b\[2J +{"Customer":42}\n$`, p.ok("jobs", "-queue", "work", "-error", "NO"))
 		require.Regexp(t, `attempt 1 at .*: rejected after .*PID \d+\n  no\\x1b\[2J\n\narguments:\n\n{"Customer":42}\n$`, p.ok("jobs", "bad"))
+		require.Regexp(t, `\nenqueued +\d`, p.ok("jobs", "good"))
+		require.Regexp(t, `\ndied +\d`, p.ok("jobs", "bad"))
+		require.NotContains(t, p.ok("jobs", "bad"), "enqueued")
 		p.fails("such as Customer=42", "jobs", "-arg", "42")
 
 		p.fails("either", "erase", "work")

@@ -119,3 +119,11 @@ func (c *call) printMessage(api *apiClient, queue string, m withJSON[apiMessage]
 	}
 	return c.printJSON(line)
 }
+
+// arrivalLabel says what EnqueuedAt is the time of. A message that has died has arrived in its queue by its death or by a replay.
+func (m apiMessage) arrivalLabel() string {
+	if len(m.Deaths) > 0 {
+		return "arrived"
+	}
+	return "enqueued"
+}
