@@ -14,6 +14,7 @@ package advice
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/logapi"
@@ -33,7 +34,7 @@ type Action int
 // The actions.
 const (
 	Wait        Action = iota // the cluster acts by itself
-	Start                     // the members in Step.Nodes
+	Start                     // the members in Step.Nodes, or repair those that are refused
 	Add                       // Step.Count new nodes
 	Remove                    // any Step.Count of Step.Nodes
 	SetVoters                 // to Step.Count
@@ -183,15 +184,15 @@ func (c Cluster) Advice() (steps []Step) {
 func (c Cluster) absentStep() (_ Step, ok bool) {
 	holding := c.nodes(isAbsent, func(m member) bool { return m.Replicas > 0 })
 	if len(c.Stopped) > 0 && len(holding) > 0 {
-		text := fmt.Sprintf("start %s with the old data, for %s. A removal would wait for that too. If that data is lost, revive or "+
-			"delete the queues", c.named(holding), logapi.ListQueues(c.Stopped))
+		text := fmt.Sprintf("%s, for %s. A removal would wait for that too. If that data is lost, revive or delete the queues",
+			c.bringBack(holding, " with the old data"), logapi.ListQueues(c.Stopped))
 		return Step{Action: Start, Nodes: holding, Text: text}, true
 	}
 	absent := c.nodes(isAbsent, stays)
 	if len(absent) == 0 {
 		return Step{}, false
 	}
-	start := "start " + c.named(absent)
+	start := c.bringBack(absent, "")
 	switch {
 	case c.Voters == 0 || len(c.changing()) > 0 || len(c.Stopped) > 0:
 		return Step{Action: Start, Nodes: absent, Text: start}, true
@@ -200,4 +201,17 @@ func (c Cluster) absentStep() (_ Step, ok bool) {
 	}
 	text := start + ". Remove a node that is lost for good with bourse cluster remove"
 	return Step{Action: Remove, Nodes: absent, Count: 1, Text: text}, true
+}
+
+// bringBack says what to do about absent members. A refused one runs already. how follows the names of those that are to be started.
+func (c Cluster) bringBack(absent []uint64, how string) string {
+	among := func(m member) bool { return slices.Contains(absent, m.Node) }
+	var parts []string
+	if down := c.nodes(among, isDown); len(down) > 0 {
+		parts = append(parts, "start "+c.named(down)+how)
+	}
+	if refused := c.nodes(among, not(isDown)); len(refused) > 0 {
+		parts = append(parts, "correct what the problems say about the refused "+c.named(refused))
+	}
+	return strings.Join(parts, ", and ")
 }

@@ -18,6 +18,18 @@ func TestARefusedNodeIsNotToBeStarted(t *testing.T) {
 	require.Len(t, c.Advice(), 1)
 }
 
+func TestARefusedNodeIsToBeCorrected(t *testing.T) {
+	c := Cluster{Voters: 5}
+	for i, state := range []engine.MemberState{engine.MemberUp, engine.MemberRefused, engine.MemberUp, engine.MemberUp, engine.MemberUp} {
+		c.Members = append(c.Members, engine.MemberStats{Node: uint64(i + 1), State: state, Replicas: 1})
+	}
+	for _, c.Stopped = range [][]string{{"q"}, nil} {
+		require.Regexp(t, "^correct what the problems say about the refused node 2[.,]", c.Advice()[0].Text)
+	}
+	c.Members[2].State = engine.MemberDown
+	require.Regexp(t, "^start node 3, and correct .* node 2[.]", c.Advice()[0].Text)
+}
+
 func TestRemovalWithoutAMajorityIsNotCalledPossible(t *testing.T) {
 	c := Cluster{Voters: 3}
 	for i, state := range []engine.MemberState{engine.MemberCatchingUp, engine.MemberDown, engine.MemberDown} {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
@@ -37,7 +38,7 @@ func (c Cluster) UnderReplicated(needs []logapi.Need) map[uint64]string {
 	for node, all := range groups {
 		cause := "replicas have yet to be built. If this lasts, check that enough nodes are up and have disk space"
 		if node != 0 {
-			cause = c.describe([]uint64{node}) + ". Start that node, or add a node and remove that one"
+			cause = c.describe([]uint64{node}) + ". " + c.replicaRemedy(node, all)
 		}
 		if c.Layout.Paused {
 			cause += ". No replica is built while moves are paused; resume them with: bourse cluster moves resume"
@@ -45,6 +46,23 @@ func (c Cluster) UnderReplicated(needs []logapi.Need) map[uint64]string {
 		texts[node] = fmt.Sprintf("one more failure stops %s: %s", queuesOf(all), cause)
 	}
 	return texts
+}
+
+// replicaRemedy says how groups get back the replicas that they have on an absent member.
+func (c Cluster) replicaRemedy(node uint64, groups []layout.Wanted) string {
+	remedy := "Start that node"
+	if c.Nodes[node].State != engine.MemberDown {
+		remedy = "That node runs, and its own problems say what to correct"
+	}
+	needed := c.Table.Voters
+	for _, g := range groups {
+		needed = max(needed, g.Replicas)
+	}
+	removal := "run: bourse cluster remove " + c.Names.Of(node)
+	if len(c.members(func(m membership.Member) bool { return !m.Leaving && c.running(m.Node) })) < needed {
+		removal = "add a node, and " + removal
+	}
+	return remedy + ". If it is gone for good, " + removal
 }
 
 // TooFewNodes describes the queues that want more replicas than the cluster has nodes, or returns "". A node that is down counts.

@@ -18,8 +18,9 @@ import (
 // made-up clusters.
 
 // madeUp returns a cluster that wants so many voters. Each word of members is a member, numbered from 1. Its first letter is the role:
-// Voter, Spare, Promoting or Removing. Further letters say that it is down, catching up, a newcomer, has rejoined without its data, holds a
-// reservation, waits for one, or is being demoted (m). Each group has the digits of its nodes, and may have a move, as in "123 1>4".
+// Voter, Spare, Promoting or Removing. Further letters say that it is down, refused, catching up, a newcomer, has rejoined without its
+// data, holds a reservation, waits for one, or is being demoted (m). Each group has the digits of its nodes, and may have a move, as in
+// "123 1>4".
 func madeUp(voters int, members string, groups ...string) (Cluster, []logapi.Need) {
 	c := Cluster{Table: &membership.Table{Version: 100, Voters: voters}, Nodes: map[uint64]Node{}}
 	roles := map[byte]membership.Role{'V': membership.Voter, 'S': membership.Spare, 'P': membership.Promoting, 'R': membership.Removing}
@@ -30,6 +31,8 @@ func madeUp(voters int, members string, groups ...string) (Cluster, []logapi.Nee
 			switch letter {
 			case 'd':
 				node = Node{State: engine.MemberDown, LastContact: time.Minute}
+			case 'r':
+				node = Node{State: engine.MemberRefused}
 			case 'c':
 				node.State = engine.MemberCatchingUp
 			case 'j':
@@ -252,6 +255,9 @@ func TestUnderReplicated(t *testing.T) {
 		{"V V V S", []string{"123", "234", "4"}, 0, ""},
 		{"V V V Sc", []string{"123", "234"}, 0, ""},
 		{"V V V Sd", []string{"123", "234", "124", "4"}, 4, `one more failure stops the queue "q2" and 1 more: node 4 is down`},
+		{"V V V Sd", []string{"124"}, 4, "Start that node. If it is gone for good, run: bourse cluster remove 4"},
+		{"V V Vd", []string{"123"}, 3, "If it is gone for good, add a node, and run: bourse cluster remove 3"},
+		{"V V V Sr", []string{"124"}, 4, "node 4 is refused. That node runs"},
 		{"V V V", []string{"123", "23"}, 0, `the queue "q1": replicas have yet to be built`},
 		{"V V Vj", []string{"123"}, 0, "yet to be built"},
 		{"V V V S Sd", []string{"12345"}, 0, ""},
