@@ -41,7 +41,10 @@ var ErrNothingToImport = offline.ErrNothingToImport
 // still runs; ErrForeignDir if cfg.Dir holds other data, or dir is not from a single process, or from a newer release; ErrDiskFull;
 // ErrStorage, also for a corrupt dir; ctx.Err().
 func Import(ctx context.Context, cfg Config, dir string) error {
-	err := withTarget(cfg, func(to offline.Target) error { return offline.Import(ctx, to, dir) })
+	err := offline.CheckApart(cfg.Dir, dir)
+	if err == nil {
+		err = withTarget(cfg, func(to offline.Target) error { return offline.Import(ctx, to, dir) })
+	}
 	if err != nil {
 		return fmt.Errorf("replicate: import %s into %s: %w", dir, cfg.Dir, err)
 	}

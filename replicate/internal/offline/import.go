@@ -15,7 +15,6 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/offline/backupfile"
 	"github.com/boursemq/bourse/internal/offline/export"
 	"github.com/boursemq/bourse/internal/topology"
@@ -111,9 +110,6 @@ func (im *importer) path(name string) string { return filepath.Join(im.to.Dir, n
 func (im *importer) importDir(dir string) error {
 	if dir == "" {
 		return &bourse.InvalidError{Field: "dir", Reason: "is empty"}
-	}
-	if datadir.SameFile(dir, im.to.Dir) {
-		return engine.Invalid("Config.Dir", "is the directory to import; give the node a directory of its own")
 	}
 	if datadir.Exists(im.path(importedFile)) && im.restoreID() == "" {
 		if _, retired := retiredFor(dir); !retired && datadir.BrokerFile(dir) != "" {

@@ -22,6 +22,17 @@ const (
 		"To roll back, stop the cluster and rename " + originalFormat + " to FORMAT. The data is as it was before the import.\n"
 )
 
+// CheckApart refuses a target that is the source of an import, or has it as a folder. It must come before datadir.CheckForeign, whose
+// advice is to call Import.
+func CheckApart(target, source string) error {
+	isFolder := datadir.BrokerFile(source) != "" && datadir.SameFile(filepath.Join(source, ".."), target)
+	if isFolder || datadir.SameFile(source, target) {
+		return fmt.Errorf("%w: the node cannot keep its data where the single process has it. Set Config.Dir to a new, empty directory "+
+			"on a persistent volume, and leave %s as it is", bourse.ErrForeignDir, source)
+	}
+	return nil
+}
+
 // lockSource keeps brokers and other imports out of the directory of a single process.
 func lockSource(dir string) (io.Closer, error) {
 	entries, err := os.ReadDir(dir)

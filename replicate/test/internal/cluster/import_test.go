@@ -336,9 +336,10 @@ func testImportRefusals(t *testing.T) {
 		}
 	}
 	inPlace, before := cfg, tree(t, used.Dir)
-	inPlace.Dir = dir
 	says(replicate.Import(l.ctx, newCluster(t).cfgs[0], dir), bourse.ErrInvalid, "Config.Join")
-	says(replicate.Import(l.ctx, inPlace, dir), bourse.ErrForeignDir, "an empty Dir elsewhere")
+	for _, inPlace.Dir = range []string{dir, filepath.Dir(dir)} {
+		says(replicate.Import(l.ctx, inPlace, dir), bourse.ErrForeignDir, "Set Config.Dir to a new, empty directory")
+	}
 	says(replicate.Import(l.ctx, cfg, dir+".missing"), replicate.ErrNothingToImport, "does not exist")
 	says(replicate.Import(l.ctx, cfg, dataDir(t)), replicate.ErrNothingToImport, "has no data")
 	says(replicate.Import(l.ctx, cfg, filepath.Dir(dir)), bourse.ErrForeignDir, `its folder "data"`)
