@@ -227,6 +227,7 @@ func (n *Node) wireHealth() {
 	n.health = health.New(health.Env{
 		NodeID: cfg.NodeID, Address: cfg.RaftAddress, Zone: cfg.Zone, Joins: cfg.joins(), Expect: cfg.Expect, Timing: cfg.timing(),
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper, Identity: n.identity, Disk: n.disk, Clocks: n.clocks,
+		Logger:   cfg.Logger,
 		Groups:   replicasAs[health.Group](n),
 		IsOpen:   func(groupID uint64) bool { return n.groups.Find(groupID) != nil },
 		Running:  n.host.Running,

@@ -3,6 +3,7 @@ package health
 import (
 	"context"
 	"encoding/json"
+	"log/slog"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -36,6 +37,7 @@ type Env struct {
 	Joins   bool
 	Expect  int
 	Timing  timing.Timeouts
+	Logger  *slog.Logger
 
 	Cluster  *clustermap.Map
 	Peers    *peers.Table
@@ -135,6 +137,7 @@ func (h *Monitor) ownProgress(now time.Time) peers.ProgressReport {
 // Run raises and clears the problems that follow from the state of the members, until the node stops.
 func (h *Monitor) Run() {
 	h.env.Stopper.Go(func() { h.watchProgress(h.env.Stopper.Context()) }) // until Close, which waits for it
+	h.env.Stopper.Go(h.explainSlowStart)                                  // likewise
 	w := problemWatch{problems: h.env.Problems, grace: max(problemGrace, 3*h.env.Timing.Election())}
 	disk := diskWatch{env: &h.env, state: diskhealth.OK}
 	for h.env.Stopper.Sleep(4 * h.env.Timing.RTT) {
@@ -157,5 +160,16 @@ func (h *Monitor) Run() {
 		w.raiseOwn(c, views, now)
 		w.compareDefinitions(c, h.ownDefinitions(), views, now)
 		w.adoptReported(c, views, now)
+	}
+}
+
+// explainSlowStart logs what a node waits for that is not ready soon after its start. Its calls block meanwhile, and a problem is raised
+// only after timing.StartGrace. A node without a cluster says so itself.
+func (h *Monitor) explainSlowStart() {
+	if h.env.Cluster.Seeker() != nil || !h.env.Stopper.Sleep(problemGrace) {
+		return
+	}
+	if why := h.Report().NotReady; why != "" {
+		h.env.Logger.Info("this node has started, and its calls wait until it is ready", "why", why)
 	}
 }

@@ -146,3 +146,22 @@ func testHealthOfOneMember(t *testing.T) {
 		t.Errorf("the cluster is %+v", s)
 	}
 }
+
+func TestRestartWithoutAQuorumSaysWhatItWaitsFor(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		l := newLinked(t, 3)
+		names := engine.NamesOf(l.all[0].node.Report().Members)
+		together(len(l.all), func(i int) { l.all[i].stop() })
+		l.cut(0, 1) // one machine is silent, and the other has a closed port
+		var log testkit.Log
+		cfg, began := l.all[0].cfg, time.Now()
+		cfg.Logger = log.Logger()
+		l.run(cfg)
+		passes(5*time.Second - time.Since(began))
+		for _, text := range []string{"its calls wait", "node " + names.Of(l.all[1].node.Node()) + " is down"} {
+			if !log.Has(text) {
+				t.Errorf("the log lacks %q", text)
+			}
+		}
+	})
+}

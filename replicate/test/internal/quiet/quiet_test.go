@@ -204,8 +204,8 @@ func cluster(t *testing.T) {
 	}
 }
 
-// slowMachine matches the problems that a cluster rightly reports if a restart or an fsync takes seconds.
-var slowMachine = regexp.MustCompile(`.* kind=(unreachable|at_risk|under_replicated|no_majority|disk_slow) .*\n`)
+// slowMachine matches what a cluster rightly reports if a restart or an fsync takes seconds.
+var slowMachine = regexp.MustCompile(`.* (kind=(unreachable|at_risk|under_replicated|no_majority|disk_slow) |until it is ready).*\n`)
 
 func TestHealthyProgramLogsNoWarning(t *testing.T) {
 	withBucket := func(wait bool) func(*testing.T) {
