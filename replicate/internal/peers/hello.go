@@ -1,6 +1,7 @@
 package peers
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -53,6 +54,9 @@ type Hello struct {
 
 	Refusal *Refusal `json:",omitempty"` // in an answer: why the sender exchanges no Raft messages with the receiver
 }
+
+// AddressOf returns where the sender dials a member.
+func (h *Hello) AddressOf(node uint64) string { return cmp.Or(h.Moved[node], h.Members[node]) }
 
 // Refusal says why two nodes exchange no Raft messages. Both report it as a problem.
 type Refusal struct {

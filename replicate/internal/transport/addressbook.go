@@ -2,7 +2,6 @@ package transport
 
 import (
 	"bytes"
-	"cmp"
 	"maps"
 	"sync"
 
@@ -133,7 +132,7 @@ func (t *Transport) otherAddresses(node uint64) map[string]bool {
 		switch v := t.env.Peers.View(id); {
 		case v.Hello == nil || v.Refusal != nil && v.Refusal.Kind == problems.OtherCluster:
 		case id != node:
-			all[cmp.Or(v.Hello.Moved[node], v.Hello.Members[node])] = true
+			all[v.Hello.AddressOf(node)] = true
 		case v.Refusal == nil:
 			all[v.Hello.Address] = true
 		}

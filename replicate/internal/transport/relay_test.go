@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -71,9 +72,15 @@ func (m *mesh) ids() (all []uint64) {
 }
 
 // start starts a node that only pings.
-func (m *mesh) start(id uint64) {
-	host := m.Host(ipOf(id))
+func (m *mesh) start(id uint64) { m.startAt(id, id) }
+
+// startAt starts a node on the machine of another.
+func (m *mesh) startAt(id, machine uint64) {
+	host := m.Host(ipOf(machine))
 	cfg := m.cfgs[id]
+	cfg.RaftAddress = m.cfgs[machine].RaftAddress
+	cfg.Members = maps.Clone(cfg.Members)
+	cfg.Members[id] = cfg.RaftAddress
 	cfg.network = Network{Listen: host.Listen, Dial: func(ctx context.Context, address string) (net.Conn, error) {
 		m.dials.Add(1)
 		return host.Dial(ctx, address)
@@ -231,6 +238,31 @@ func TestLinkIsBrokenFromTheStart(t *testing.T) {
 		m := newMesh(t, 3, true)
 		m.cut(1, 2)
 		m.startAll().load().flowsFor(time.Second, noPause)
+	})
+}
+
+// Each end then finds itself at the address that it has for the other.
+func TestEndsOfABrokenLinkSwapAddresses(t *testing.T) {
+	testkit.Simulate(t, func(t *testing.T) {
+		m := newMesh(t, 3, true).startAll()
+		m.cut(1, 2)
+		m.kill(1)
+		m.kill(2)
+		m.startAt(1, 2)
+		m.startAt(2, 1)
+		testkit.Passes(10 * time.Second)
+		m.load().flowsFor(5*time.Second, noPause)
+		texts := fmt.Sprint(m.nodes[1].env.Problems.All(), m.nodes[2].env.Problems.All()) // they also say that Members is out of date
+		for _, link := range []string{"from node 1 to node 2 at 127.0.1.1:1 is", "from node 2 to node 1 at 127.0.1.2:1 is"} {
+			if !strings.Contains(texts, link) {
+				t.Errorf("no problem has %q: %s", link, texts)
+			}
+		}
+		m.Heal()
+		m.flowsFor(15*time.Second, noPause)
+		if texts := m.brokenLinks(); len(texts) > 0 {
+			t.Errorf("after the repair: %q", texts)
+		}
 	})
 }
 

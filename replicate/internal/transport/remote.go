@@ -147,8 +147,10 @@ func (t *Transport) acceptHello(h *peers.Hello, via *scope, dialed string) *peer
 	if mine == nil {
 		r.accepted = h.Start
 		r.bindLocked(via)
-		if arrived || dialed != "" {
-			address = cmp.Or(dialed, h.Address)
+		if dialed != "" && via.via == 0 { // an answer through a relay says nothing about the dialed address
+			address = dialed
+		} else if arrived {
+			address = h.Address
 		}
 	}
 	switch {

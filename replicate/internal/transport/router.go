@@ -149,12 +149,15 @@ func (p *router) check() bool {
 }
 
 // mayNeedCheck reports whether probes can tell more about a member on the direct path than the pings do. A refusal is no fault of the
-// network, and a relay would hide it.
+// network, and a relay would hide it. But if a relay reaches the member at another address, the refusal may be that of a different process.
 func (p *router) mayNeedCheck(v peers.View) bool {
 	if v.Contact == peers.Up {
 		return p.to.doubt.isOpen()
 	}
-	return v.Contact != peers.Refused && len(p.relays()) > 0
+	return slices.ContainsFunc(p.relays(), func(via uint64) bool {
+		h := p.t.env.Peers.View(via).Hello
+		return v.Contact != peers.Refused || h != nil && h.AddressOf(p.to.node) != v.Address
+	})
 }
 
 // relays returns the members that offer a relay. The order of a map differs each time, so repeated checks try them all.

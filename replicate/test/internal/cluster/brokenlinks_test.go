@@ -190,6 +190,21 @@ func TestMembersChangeWhileALinkIsBroken(t *testing.T) {
 	})
 }
 
+func TestEndsOfABrokenLinkSwapAddresses(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		l := newLinked(t, 3)
+		l.put(l.all[0], "q", 5)
+		l.cut(1, 2)
+		l.all[1].cfg.Listen, l.all[2].cfg.Listen = l.all[2].cfg.Listen, l.all[1].cfg.Listen
+		l.restart(l.all[1:])
+		passes(15 * time.Second)
+		for i, in := range l.all {
+			require.Equal(t, []string{"broken_link"}, l.problems(i), in.node.Report().Problems)
+		}
+		l.take(l.all[1], "q", 5)
+	})
+}
+
 // Replacing a lost connection takes up to four seconds, and a node trusts its lease for less than seven. So no renewal may be late,
 // whenever a declaration has woken the node.
 func TestLeasesAreRenewedInTime(t *testing.T) {
