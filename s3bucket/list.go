@@ -13,6 +13,14 @@ import (
 // bucket with versioning the store would scan their delete markers, perhaps millions, to fill a page of the usual 1,000.
 const firstPageNames = 32
 
+// firstPageOf returns the size of the first page. The lease has only two entries before its delete markers, and a broker reads one.
+func firstPageOf(prefix string) int {
+	if strings.HasSuffix(prefix, "lease/") {
+		return 1
+	}
+	return firstPageNames
+}
+
 var errListingRepeats = errors.New("the listing repeats names or is not sorted: bourse needs a store that can continue a long listing")
 
 // List reads a short page, then the whole listing, and that again with version 1 of ListObjects if the store cannot continue version 2.
@@ -20,7 +28,7 @@ var errListingRepeats = errors.New("the listing repeats names or is not sorted: 
 func (b *bucket) List(ctx context.Context, prefix string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		l := listing{bucket: b, prefix: prefix, yield: yield}
-		more, err := l.pass(ctx, minio.ListObjectsOptions{MaxKeys: firstPageNames})
+		more, err := l.pass(ctx, minio.ListObjectsOptions{MaxKeys: firstPageOf(prefix)})
 		if more {
 			_, err = l.pass(ctx, minio.ListObjectsOptions{})
 		}

@@ -4,16 +4,19 @@ package s3bucket
 // difference.
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"io/fs"
 	"maps"
+	"net"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -159,6 +162,41 @@ func TestTheFirstNamesNeedNoScanOfDeleteMarkers(t *testing.T) {
 		}
 	}
 	require.Less(t, s.scanned, 100)
+}
+
+func TestAStartScansNoMarkersOfTheLease(t *testing.T) {
+	s := &store{}
+	run := func() {
+		b, err := bourse.NewBroker(t.Context(), bourse.Options{Dir: t.TempDir(), Offsite: bourse.Offsite{Bucket: s.open(t), Wait: true}})
+		require.NoError(t, err)
+		require.NoError(t, b.Close())
+	}
+	run()
+	s.mu.Lock()
+	for i := range 5000 {
+		s.objects[fmt.Sprint("mail/lease/ffffffffffffffff", i)] = nil // They sort after the entries, as those of earlier numbers do.
+	}
+	s.scanned = 0
+	s.mu.Unlock()
+	run()
+	require.Less(t, s.scanned, 1000)
+}
+
+func TestAListingMayBeSilentForLong(t *testing.T) {
+	setEnvironment(t, keys...)
+	synctest.Test(t, func(t *testing.T) {
+		b, err := open("s3://jobs?endpoint=http://127.0.0.1:1", newTransport(func(context.Context, string, string) (net.Conn, error) {
+			client, store := net.Pipe()
+			go io.Copy(io.Discard, store) // ends when the client closes
+			go func() {                   // ends by itself, before the bubble does
+				time.Sleep(4 * silenceTimeout)
+				io.WriteString(store, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 19\r\n\r\n<ListBucketResult/>")
+			}()
+			return client, nil
+		}))
+		require.NoError(t, err)
+		require.NoError(t, operations["list"](t.Context(), b))
+	})
 }
 
 func TestStoreWithoutConditions(t *testing.T) {

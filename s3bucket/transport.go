@@ -20,19 +20,24 @@ const (
 type dialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
 func newTransport(dial dialFunc) http.RoundTripper {
-	return listingCheck{&http.Transport{
-		Proxy: http.ProxyFromEnvironment,
-		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-			conn, err := dial(ctx, network, address)
-			if err != nil {
-				return nil, err
-			}
-			return watchedConn{conn}, nil
-		},
+	watched := func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return watchedConn{conn}, nil
+	}
+	return splitTransport{listings: newPool(dial), others: newPool(watched)}
+}
+
+func newPool(dial dialFunc) http.RoundTripper {
+	return &http.Transport{
+		Proxy:               http.ProxyFromEnvironment,
+		DialContext:         dial,
 		MaxIdleConnsPerHost: 32,
 		IdleConnTimeout:     silenceTimeout / 2, // an idle connection is silent too
 		DisableCompression:  true,
-	}}
+	}
 }
 
 // watchedConn fails once it has been silent in both directions for silenceTimeout.
@@ -54,14 +59,17 @@ func (c watchedConn) extend() {
 
 var errNoListing = errors.New("the answer is no S3 listing")
 
-// listingCheck refuses a successful answer to a listing that is some other document. minio-go takes any XML or HTML for an empty listing,
-// so a wrong endpoint would look like an empty bucket.
-type listingCheck struct{ next http.RoundTripper }
+// splitTransport spares listings the silenceTimeout, since a store may be silent for minutes while it scans delete markers.
+type splitTransport struct{ listings, others http.RoundTripper }
 
-func (c listingCheck) RoundTrip(request *http.Request) (*http.Response, error) {
-	response, err := c.next.RoundTrip(request)
-	isListing := request.URL.Query().Has("prefix")
-	if err != nil || response.StatusCode != http.StatusOK || !isListing {
+// RoundTrip refuses a successful answer to a listing that is some other document. minio-go takes any XML or HTML for an empty listing, so a
+// wrong endpoint would look like an empty bucket.
+func (t splitTransport) RoundTrip(request *http.Request) (*http.Response, error) {
+	if !request.URL.Query().Has("prefix") {
+		return t.others.RoundTrip(request)
+	}
+	response, err := t.listings.RoundTrip(request)
+	if err != nil || response.StatusCode != http.StatusOK {
 		return response, err
 	}
 	body := bufio.NewReader(response.Body)
