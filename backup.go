@@ -90,16 +90,21 @@ func Restore(dir string, from io.Reader) error {
 	return nil
 }
 
-// Offsite makes a broker upload its log to a bucket as it is fsynced, so that its jobs survive the loss of its disk. Without Wait, an idle
-// broker makes no requests. Transient messages are not uploaded. See docs/topics/bucket.md.
+// Offsite makes a broker upload its log to a bucket as it is fsynced, so that its jobs survive the loss of its disk. Transient messages
+// are not uploaded. See docs/topics/bucket.md.
 //
 // NewBroker restores an empty directory by itself if that loses no confirmed job, which holds if the last broker of the bucket has closed
 // or had Wait. It also replaces an outdated directory if both that directory's last run and the bucket's had Wait, and keeps in a
 // subdirectory what the bucket might lack. For any other disagreement it returns ErrForeignDir with the remedy. If the bucket is
 // unreachable, NewBroker fails with ErrStorage, unless the directory has data and Wait is not set.
 //
-// One broker at a time writes to a bucket. A new one replaces the old one, which from then on is not ready, and refuses changes with
-// ErrStorage. Without Wait the old one notices that at its next upload.
+// A directory that has uploaded opens without Offsite only read-only, and otherwise gives ErrForeignDir. To give the backup up, delete its
+// objects, and the file BUCKET in the directory.
+//
+// One broker at a time writes to a bucket, and only a start with Wait takes over from one that runs. The replaced broker is not ready, and
+// refuses changes with ErrStorage. Without Wait, a start after a broker that has not closed uploads only when that has been silent for 24
+// seconds, and Close waits for this. A directory with data serves meanwhile, while a restore waits. If the other broker runs, NewBroker
+// fails with ErrForeignDir, or the calls of the new broker do within 25 seconds.
 //
 // With Wait, NewBroker asks the owner to hand over, and blocks until the running jobs there have ended or had their grace. If the owner is
 // dead it blocks for 24 seconds, unless it has the owner's directory. The replaced broker is a standby: it stays live, and Work, Subscribe
@@ -157,8 +162,8 @@ type OffsiteStats struct {
 // RestoreBucket creates a data directory with the state that a bucket had at a time within Offsite.Keep, or with its latest state if at is
 // zero. It verifies all checksums, and returns nil once the data is durable. It only reads the bucket, so its broker may be running.
 //
-// A broker on the result behaves as after Restore. With the same Options.Offsite it continues the backup and replaces the bucket's broker,
-// provided that at is zero and the bucket has not changed since. Otherwise it needs a new prefix, or no Offsite.
+// A broker on the result behaves as after Restore. With the same Options.Offsite it continues the backup, provided that at is zero, the
+// bucket has not changed since, and its broker has ended or the new one has Wait. Otherwise it needs a new prefix, or no Offsite.
 //
 // dir must be empty or not exist. After an error or a crash, call RestoreBucket again. Errors: ErrNotFound if the bucket has no backup, or
 // none that is old enough; ErrForeignDir for the backup of a newer version; ErrDirInUse; ErrDiskFull; ctx.Err(); or ErrStorage if the
@@ -299,7 +304,7 @@ func repairOn(ctx context.Context, files storage.FS, shadow func() storage.FS, d
 // readAll is the repair.Verify that opens a broker on dir and counts its readable and unreadable messages.
 func readAll(ctx context.Context, files storage.FS, dir string) (good, bad int, err error) {
 	silent := slog.New(slog.DiscardHandler) // what happens to this copy does not happen to the directory
-	e, err := NewLocalEngine(dir, LocalOptions{FS: files, MinFreeDisk: -1, Logger: silent})
+	e, err := localengine.Open(ctx, dir, localengine.Options{FS: files, MinFreeDisk: -1, Logger: silent, Scratch: true})
 	if err != nil {
 		return 0, 0, err
 	}

@@ -72,7 +72,7 @@ var (
 	ErrDirInUse = engine.ErrDirInUse
 	// ErrForeignDir means that the directory contains files other than a broker's data, or data of a newer version. Files such as
 	// lost+found, .gitkeep, .DS_Store and Thumbs.db are ignored. With Options.Offsite it also means that the directory and the bucket
-	// disagree, and the error names the remedy.
+	// disagree, or that another broker runs there. Without it, the directory may have a backup in a bucket. The error names the remedy.
 	ErrForeignDir = engine.ErrForeignDir
 	// ErrNotAtomic means that the queues of a PublishAtomic or AckAndPublish do not share a log, and so cannot commit together. Either some
 	// are transient, or they are in a cluster and not in the same Queue.AtomicSet.

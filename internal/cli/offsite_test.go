@@ -95,6 +95,22 @@ func TestVirtualHostsInABucket(t *testing.T) {
 	require.Empty(t, left)
 }
 
+func TestAStoppedDirectoryWithABackupIsOnlyRead(t *testing.T) {
+	w, dir := withBucket{buckettest.New()}, t.TempDir()
+	w.serveWhile(t, dir, `{"queues": [{"name": "q", "vhost": "/"}]}`, func() { w.expect(t, exitOK, "", "publish", dir, "q", "kept") })
+	for _, args := range [][]string{
+		{"publish", dir, "q", "more"}, {"purge", "-all", "-yes", dir, "q"}, {"pause", dir, "q"}, {"compact", dir},
+		{"serve", "-dir", dir, "-http", "off"},
+	} {
+		w.expect(t, exitError, "serve -offsite, or to give the backup up, delete .*BUCKET", args...)
+	}
+	for _, args := range [][]string{{"stats", dir}, {"check", dir}, {"backup", dir, filepath.Join(t.TempDir(), "backup")}, {"repair", dir}} {
+		w.expect(t, exitOK, "", args...)
+	}
+	w.expect(t, exitOK, "kept", "browse", dir, "q")
+	w.expect(t, exitOK, `^[^\n]*"kept"[^\n]*\n$`, "dump", dir)
+}
+
 func TestRestoreRetriesEachRequest(t *testing.T) {
 	w := withBucket{buckettest.New()}
 	dir := t.TempDir()

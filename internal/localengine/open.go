@@ -29,6 +29,8 @@ type Options struct {
 	SegmentBytes, CacheBytes                  int
 	Preallocate, MinFreeDisk, CheckpointBytes int64
 	Offsite                                   offsite.Options // see bourse.Options.Offsite
+	// Scratch says that the changes are discarded, so a directory that has a backup in a bucket opens without Offsite.
+	Scratch bool
 }
 
 const (
@@ -200,7 +202,13 @@ func (e *Engine) openLog(ctx context.Context, dir string, opts Options, settings
 		return e.openOffsite(ctx, dir, opts, settings)
 	}
 	log, err := awaitDir(ctx, dir, opts, func() (*storage.Log, error) { return storage.Open(dir, settings) })
-	return log, openError(err)
+	if err != nil || opts.ReadOnly || opts.Scratch {
+		return log, openError(err)
+	}
+	if err := offsite.RefuseRunWithout(log, dir); err != nil {
+		return nil, errors.Join(openError(err), log.Close())
+	}
+	return log, nil
 }
 
 // StorageError converts an error of the log to one of the broker.

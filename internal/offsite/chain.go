@@ -35,7 +35,7 @@ func (c client) newest(ctx context.Context) (uint64, error) {
 // listLinks returns the highest number that is listed, or 0, and the first names. The listing fails if it does not reach the number known,
 // although that exists.
 func (c client) listLinks(ctx context.Context, most int, known uint64) (number uint64, names []string, err error) {
-	names, err = request(ctx, c, "list "+linkPrefix, 0, func(ctx context.Context) ([]string, error) {
+	names, err = requestListing(ctx, c, linkPrefix, 0, func(ctx context.Context) ([]string, error) {
 		names, err := c.listOnce(ctx, linkPrefix, most, everyName)
 		if err != nil || known == 0 || len(names) > 0 && names[0] <= LinkName(known) || !slices.IsSorted(names) {
 			return names, err

@@ -24,8 +24,11 @@ func (u *Uploader) claim(ctx context.Context, c client, downloaded bool) (action
 			return refuse, nil, err
 		}
 		what, p, err := u.decideAfter(ctx, c, newest)
+		if err == nil && what == restoreChain && u.hasHeartbeat() && !p.head.closesRun() && p.head.Run != u.previous.run {
+			err = errRunning // It has started since outwait.
+		}
 		if err == nil {
-			err = u.ownership.checkLease()
+			err = u.ownership.checkLease(ctx)
 		}
 		if err != nil || what == restoreChain && !downloaded {
 			return what, p, err
@@ -84,7 +87,7 @@ func (c client) checkUnclaimed(ctx context.Context, stored, run uint64) error {
 		case isRequestError(err) || ctx.Err() != nil:
 			return errors.Join(err, ctx.Err())
 		case err != nil || l.Run != run:
-			return errReplaced
+			return errors.Join(errReplaced, err)
 		}
 	}
 	return nil

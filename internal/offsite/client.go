@@ -14,23 +14,9 @@ import (
 
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
-	"github.com/boursemq/bourse/internal/guard"
 )
 
-const (
-	// The timeout of a request is requestTimeout plus the time of its bytes at slowestRate. It grows with each attempt, up to maxStretch.
-	requestTimeout = 10 * time.Second
-	slowestRate    = 256 << 10 // bytes per second
-	maxStretch     = 6
-	// hedgeAfter takes the place of requestTimeout for the time after which a request is sent a second time. One stalled request would
-	// otherwise use up all the time of a start or a Close.
-	hedgeAfter = 3 * time.Second
-
-	minBackoff = 25 * time.Millisecond
-	maxBackoff = 2 * time.Second
-
-	maxErrorBytes = 1 << 10
-)
+const maxErrorBytes = 1 << 10
 
 // client calls a Bucket, which is user code, and retries. It goes by the system clock, because no test clock moves a network.
 type client struct {
@@ -39,6 +25,7 @@ type client struct {
 	system *clock.Keeper
 	// givesUp is asked after each failure, with the time since the first attempt of that request.
 	givesUp func(err *requestError, after time.Duration) bool
+	patient bool // see patiently
 }
 
 func newClient(b Bucket, log *slog.Logger) client {
@@ -51,6 +38,13 @@ func (c client) within(retryTime time.Duration) client {
 	return c
 }
 
+// patiently returns a client that waits for a listing for as long as the store answers other requests. With versioning a store scans the
+// delete markers between the names, which can take minutes.
+func (c client) patiently() client {
+	c.patient = true
+	return c
+}
+
 // limit returns a context that ends after d.
 func (c client) limit(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -59,46 +53,6 @@ func (c client) limit(ctx context.Context, d time.Duration) (context.Context, co
 		stop()
 		cancel()
 	}
-}
-
-// timing says when an attempt is sent a second time, and when it is abandoned. With a zero hedge it is sent once.
-type timing struct{ hedge, timeout time.Duration }
-
-func timingOf(size int) timing {
-	transfer := time.Duration(size/slowestRate) * time.Second
-	return timing{hedge: hedgeAfter + transfer, timeout: requestTimeout + transfer}
-}
-
-// attempt calls f on a goroutine of its own, and abandons that when ctx ends or the timeout passes. After a hedge the first answer counts.
-func attempt[T any](ctx context.Context, c client, t timing, f func(context.Context) (T, error)) (T, *requestError) {
-	type result struct {
-		value T
-		err   *requestError
-	}
-	ctx, cancel := c.limit(ctx, t.timeout)
-	defer cancel()
-	done := make(chan result, 2)
-	send := func() {
-		r := result{err: &requestError{text: "the Bucket has ended its goroutine"}}
-		defer func() { done <- r }()
-		panicked := guard.Guard{Log: c.log}.Call("Offsite.Bucket", "", "", func() {
-			value, err := f(ctx)
-			r = result{value, requestErrorOf(err)}
-		})
-		if panicked != nil {
-			r.err = requestErrorOf(panicked)
-		}
-	}
-	start := func() { go send() } // It ends when the Bucket returns. Nothing waits for it, since the Bucket may ignore ctx.
-	start()
-	if t.hedge > 0 {
-		defer c.system.AfterFunc(t.hedge, start)()
-	}
-	r, answered := chans.Await(ctx, done)
-	if !answered || r.err != nil && ctx.Err() != nil {
-		r.err = &requestError{text: fmt.Sprintf("no answer within %v", t.timeout.Round(time.Second))}
-	}
-	return r.value, r.err
 }
 
 // inParallel calls all functions at once, and returns the error of the first that has one.
@@ -119,42 +73,6 @@ func requestErrorOf(err error) *requestError {
 	text := err.Error()
 	text = strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "")
 	return &requestError{text: strings.Join(strings.Fields(text), " "), forbidden: errors.Is(err, fs.ErrPermission), cause: err}
-}
-
-// request repeats f until it succeeds, ctx ends or the client gives up. what names the request, and size is the bytes that it transfers.
-// Two calls of f may run at once.
-func request[T any](ctx context.Context, c client, what string, size int, f func(context.Context) (T, error)) (T, error) {
-	return repeat(ctx, c, what, timingOf(size), f)
-}
-
-func repeat[T any](ctx context.Context, c client, what string, first timing, f func(context.Context) (T, error)) (none T, _ error) {
-	began := c.system.Time()
-	var last *requestError
-	for n, backoff := 1, minBackoff; ctx.Err() == nil; n++ {
-		t := first
-		if n > 1 {
-			t = timing{timeout: first.timeout * time.Duration(min(n, maxStretch))}
-		}
-		value, err := attempt(ctx, c, t, f)
-		if err == nil {
-			return value, nil
-		}
-		if ctx.Err() != nil {
-			break
-		}
-		err.text = "cannot " + what + " in the bucket: " + err.text
-		if c.givesUp(err, c.system.Time().Sub(began)) {
-			return none, err
-		}
-		last = err
-		c.sleep(ctx, backoff)
-		backoff = min(2*backoff, maxBackoff)
-	}
-	if last != nil {
-		return none, fmt.Errorf("%w; %s", ctx.Err(), last.text)
-	}
-	waited := c.system.Time().Sub(began).Round(time.Millisecond)
-	return none, fmt.Errorf("%w; cannot %s in the bucket: no answer within %v", ctx.Err(), what, waited)
 }
 
 // sleep returns after d, or when ctx ends.
@@ -198,11 +116,12 @@ func (c client) create(ctx context.Context, name string, data []byte) error {
 // usualObjectBytes stands for the size of an object that is to be read.
 const usualObjectBytes = 4 << 20
 
+// readTiming is that of an object which is probably small or missing, and may be large.
+var readTiming = timing{timeout: timingOf(usualObjectBytes).timeout, again: repeatEvery}
+
 // read returns errMissing if there is no such object.
 func (c client) read(ctx context.Context, name string) ([]byte, error) {
-	t := timingOf(usualObjectBytes)
-	t.hedge = hedgeAfter
-	return c.readWith(ctx, name, t)
+	return c.readWith(ctx, name, readTiming)
 }
 
 // readWith is read with another timing.

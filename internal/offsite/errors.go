@@ -15,6 +15,7 @@ var (
 	errMissing  = fmt.Errorf("%w: an object is missing", ErrCorrupt)
 	errExpired  = errors.New("the broker has deleted expired objects during the download; try again, or raise Offsite.Keep")
 	errReplaced = errors.New("another broker has taken over the bucket")
+	errRunning  = refusal("another broker is running with this bucket, and only a start with Wait takes over; use a new prefix, or stop it")
 	errLate     = fmt.Errorf("the bucket has not taken the last records within %v; they are only in the directory", closeTimeout)
 )
 

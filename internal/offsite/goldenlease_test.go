@@ -10,7 +10,7 @@ import (
 
 // A broker takes an entry that it cannot decode for the lease of another, so internal/test/offsite would not notice each such entry.
 func TestGoldenEntriesDecode(t *testing.T) {
-	paths, err := filepath.Glob("../../testdata/goldenlease/*/lease/*")
+	paths, err := filepath.Glob("../../testdata/golden*/*/lease/*")
 	require.NoError(t, err)
 	var asked, released bool
 	for _, path := range paths {

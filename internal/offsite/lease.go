@@ -16,7 +16,7 @@ import (
 
 // The times of a lease, in ticks. An owner looks for a request at each tick, which is two seconds unless a test changes it.
 const (
-	renewTicks   = 5  // between two renewals
+	renewTicks   = 5  // between two renewals, or two heartbeats
 	validTicks   = 11 // for how long the owner relies on a renewal, from the moment when it has sent it
 	silentTicks  = 12 // for how long the others wait after they have seen it
 	reserveTicks = 3  // for how long they leave a released lease to the broker that has asked for it
@@ -97,14 +97,17 @@ func newLease(c client, tick time.Duration) *lease {
 	return l
 }
 
-// retryFor sets how long a request is retried. An outage starts the silence anew, because it may have kept the owner from renewing too.
-func (l *lease) retryFor(limit time.Duration) {
+// retryFor sets how long a request is retried.
+func (l *lease) retryFor(limit time.Duration) { l.retryUntil(l.client.within(limit).givesUp) }
+
+// retryUntil sets client.givesUp. An outage starts the silence anew, because it may have kept the owner from renewing too.
+func (l *lease) retryUntil(givesUp func(err *requestError, after time.Duration) bool) {
 	l.client.givesUp = func(err *requestError, after time.Duration) bool {
-		givesUp := err.forbidden || after >= limit
-		if givesUp || after >= l.tick {
+		ends := givesUp(err, after)
+		if ends || after >= l.tick {
 			l.since = l.client.system.Time()
 		}
-		return givesUp
+		return ends
 	}
 }
 
@@ -138,7 +141,7 @@ func readValid[T any](read func() (T, error)) (T, error) {
 // read returns errMissing if there is no such entry.
 func (l *lease) read(ctx context.Context, number uint64) (entry, error) {
 	e, err := readValid(func() (entry, error) {
-		data, err := l.client.read(ctx, entryName(number))
+		data, err := l.client.readWith(ctx, entryName(number), timingOf(0))
 		if err != nil {
 			return entry{}, err
 		}
@@ -163,21 +166,26 @@ func (l *lease) follow(ctx context.Context) error {
 	}
 }
 
-// refresh finds the last entry with a listing.
+// refresh finds the last entry with a listing of one name. With versioning, a longer one would scan the markers of all deleted entries.
 func (l *lease) refresh(ctx context.Context) error {
-	names, err := l.client.list(ctx, leasePrefix, checkedNames, everyName)
-	if err != nil {
+	began := l.client.system.Time()
+	names, err := l.client.list(ctx, leasePrefix, 1, nameRange{after: entryName(1 << 56), before: entryName(0)})
+	if err != nil || len(names) == 0 {
 		return err
 	}
-	var newest uint64
-	for _, name := range names {
-		newest = max(newest, parseEntryName(name))
-	}
+	newest := parseEntryName(names[0])
 	if newest <= l.last.Number {
 		return nil
 	}
 	e, err := l.read(ctx, newest)
-	if errors.Is(err, errMissing) { // It has been renewed and deleted meanwhile.
+	// It may have been renewed and deleted meanwhile. After a slow listing it always has, so reads must catch up with the owner.
+	for n := range uint64(l.client.system.Time().Sub(began) / l.tick) {
+		if !errors.Is(err, errMissing) {
+			break
+		}
+		e, err = l.read(ctx, newest+1+n)
+	}
+	if errors.Is(err, errMissing) {
 		e = entry{Number: newest, Holder: unknownHolder}
 	} else if err != nil {
 		return err
@@ -238,25 +246,39 @@ func (l *lease) release(ctx context.Context, run uint64) error {
 	return nil
 }
 
-// deleteEntries deletes the entries with numbers from low to below high.
-func (c client) deleteEntries(ctx context.Context, low, high uint64) error {
-	var names []string
-	for number := low; number < high; number++ {
-		names = append(names, entryName(number))
+// deleteEntries deletes the entries with numbers from low to below high, oldest first. It returns how far it has come.
+func (c client) deleteEntries(ctx context.Context, low, high uint64) uint64 {
+	for low < high {
+		var names []string
+		for number := low; number < min(high, low+parallelDeletes); number++ {
+			names = append(names, entryName(number))
+		}
+		if c.deleteAll(ctx, names) != nil {
+			break
+		}
+		low += uint64(len(names))
 	}
-	return c.deleteAll(ctx, names)
+	return low
 }
 
-// sweepEntries deletes the entries before a number that earlier runs have left.
-func (c client) sweepEntries(ctx context.Context, before uint64) error {
-	return c.deleteListed(ctx, leasePrefix, nameRange{after: entryName(before), before: everyName.before}, func(name string) bool {
-		return parseEntryName(name) != 0
-	})
+// firstEntry returns a number from which on earlier runs have left entries before high, or 0 after an error. A listing would scan all
+// delete markers, so it reads at doubling distances.
+func (c client) firstEntry(ctx context.Context, high uint64) uint64 {
+	for distance := uint64(1); distance < high; distance *= 2 {
+		exists, err := c.has(ctx, entryName(high-distance))
+		if err != nil {
+			return 0
+		}
+		if !exists {
+			return high - distance + 1
+		}
+	}
+	return 1
 }
 
 // hasOtherWriter reports whether a broker without a lease has claimed the chain since the lease was taken, and has not closed. Such a
-// broker has no Wait. It gives no sign of life, so once it has started it is never taken for dead. But its
-// start may have failed, as when it cannot replay the log.
+// broker has neither Wait nor a heartbeat. It gives no sign of life, so once it has started it is never taken for dead. But its start may
+// have failed, as when it cannot replay the log.
 func (l *lease) hasOtherWriter(ctx context.Context) (bool, error) {
 	newest, err := l.client.newest(ctx)
 	if err != nil || newest <= l.last.Chain {
@@ -315,7 +337,7 @@ const pollsPerTick = 16
 // acquire waits until the lease is free, and takes it. It returns when it has sent that entry.
 func (l *lease) acquire(ctx context.Context, b bid) (sent time.Time, err error) {
 	err = l.refresh(ctx)
-	first := l.last.Number
+	first, looked := l.last.Number, l.client.system.Time()
 	for polls := 1; err == nil; polls++ {
 		last, taken := l.last, false
 		switch {
@@ -328,9 +350,10 @@ func (l *lease) acquire(ctx context.Context, b bid) (sent time.Time, err error) 
 			err = l.ask(ctx, b.run)
 		case polls%pollsPerTick == 0:
 			err = b.meanwhile(ctx)
-			if err == nil {
+			if err == nil && l.client.system.Time().Sub(looked) >= renewTicks*l.tick { // The owner may have deleted the next entry.
 				err = l.refresh(ctx)
 			}
+			looked = l.client.system.Time()
 		default:
 			l.client.sleep(ctx, l.tick/pollsPerTick)
 			if ctx.Err() != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/boursemq/bourse/engine"
 )
@@ -22,9 +23,21 @@ type nameRange struct{ after, before string }
 
 var everyName = nameRange{before: "\xff"}
 
+// requestListing is request for a listing.
+func requestListing[T any](ctx context.Context, c client, prefix string, size int, f func(context.Context) (T, error)) (T, error) {
+	t := timingOf(size)
+	if c.patient && !t.large {
+		t.slow = sync.OnceFunc(func() {
+			c.log.Warn("a listing of the bucket is slow, and is waited for; with versioning, let a lifecycle rule remove expired delete markers",
+				"prefix", prefix)
+		})
+	}
+	return repeat(ctx, c, "list "+prefix, t, f)
+}
+
 // list returns the first names with that prefix and in that range, up to most of them.
 func (c client) list(ctx context.Context, prefix string, most int, in nameRange) ([]string, error) {
-	return request(ctx, c, "list "+prefix, 0, func(ctx context.Context) ([]string, error) { return c.listOnce(ctx, prefix, most, in) })
+	return requestListing(ctx, c, prefix, 0, func(ctx context.Context) ([]string, error) { return c.listOnce(ctx, prefix, most, in) })
 }
 
 // listOnce is one attempt of list. It must run within a request.
@@ -60,7 +73,7 @@ type folderListing struct {
 
 // listFolders lists the objects that begin with prefix and start, and collects the names between prefix and the next slash.
 func (c client) listFolders(ctx context.Context, prefix, start string) (folderListing, error) {
-	return request(ctx, c, "list "+prefix+start, wholeListingBytes, func(ctx context.Context) (l folderListing, _ error) {
+	return requestListing(ctx, c, prefix+start, wholeListingBytes, func(ctx context.Context) (l folderListing, _ error) {
 		for object, err := range c.bucket.List(ctx, prefix+start) {
 			if err != nil {
 				return l, err

@@ -2,7 +2,9 @@ package offsite
 
 import (
 	"crypto/sha256"
+	"fmt"
 	"log/slog"
+	"path/filepath"
 	"slices"
 
 	"github.com/boursemq/bourse/internal/offsite/logcopy"
@@ -86,14 +88,25 @@ func (n *note) writesAlone(next uint64) {
 	}
 }
 
-// NoteRunWithout is called after the replay of a log that is opened without a bucket. If the directory has had one, it records that the
-// chain may lack confirmed records from now on. A failure is only logged, because the broker does not depend on the bucket.
+// RefuseRunWithout returns an error if the log in the directory at path has been uploaded from there. The bucket would not learn of a run
+// without it, so after the loss of the disk a start would restore a stale state by itself. A restored copy has had no run.
+func RefuseRunWithout(store *storage.Log, path string) error {
+	stored, _, err := logcopy.NoteOf(store)
+	if err != nil {
+		return fmt.Errorf("read the file BUCKET: %w", err)
+	}
+	if len(decodeNote(stored).Runs) == 0 {
+		return nil
+	}
+	return refusal("the directory has a backup in a bucket, which would lack what is written without Offsite; set Options.Offsite or use "+
+		"serve -offsite, or to give the backup up, delete its prefix in the bucket and the file %s", filepath.Join(path, "BUCKET"))
+}
+
+// NoteRunWithout is called after the replay of a log that is opened without a bucket. If the directory was restored from one, it records
+// that the chain may lack confirmed records from now on. A failure is only logged, because the broker does not depend on the bucket.
 func NoteRunWithout(store *storage.Log, log *slog.Logger) {
 	stored, set, err := logcopy.NoteOf(store)
 	if n := decodeNote(stored); n.Chain != 0 {
-		if len(n.Runs) > 0 {
-			log.Warn("the directory has a backup in a bucket, but is opened without Offsite, so a restore would lack what happens now")
-		}
 		n.Waited = false
 		n.Closed = 0
 		n.writesAlone(store.Recovered() + 1)

@@ -25,7 +25,7 @@ type place struct {
 
 // Open reconciles a locked directory with its bucket, claims that, and restores the directory if that is safe. With Wait it first gets the
 // lease. Then the caller opens the log, calls Follow, Replay and Start, and in any case Close. A claim adds nothing to the chain, so it
-// loses nothing if one of those steps fails.
+// loses nothing if one of those steps fails. Without Wait it leaves the claim to the background if another broker may be running.
 func Open(ctx context.Context, dir logcopy.Dir, opts Options, source clock.Source, log *slog.Logger) (*Uploader, error) {
 	ctx = guard.Guard{Log: log}.Shield(ctx)
 	survey, err := dir.Survey()
@@ -34,10 +34,15 @@ func Open(ctx context.Context, dir logcopy.Dir, opts Options, source clock.Sourc
 	}
 	opts.Keep = cmp.Or(opts.Keep, defaultKeep)
 	u := newUploader(opts, directoryOf(survey), clock.New(source, log), log)
+	if u.hasHeartbeat() {
+		if _, err := u.joinCover(ctx); err != nil {
+			return nil, err
+		}
+	}
 	contact, cancel := u.limitContact(ctx)
 	defer cancel()
-	s := start{Uploader: u, into: dir, passive: survey.HasData && backend.IsTakeover(ctx)}
-	what, head, err := u.look(contact, u.client)
+	s := start{Uploader: u, client: u.client.patiently(), into: dir, passive: survey.HasData && backend.IsTakeover(ctx)}
+	what, head, err := u.look(contact, s.client)
 	if err == nil && what == restoreChain {
 		contact = ctx
 	}
@@ -54,6 +59,7 @@ func Open(ctx context.Context, dir logcopy.Dir, opts Options, source clock.Sourc
 // start is the state of Open.
 type start struct {
 	*Uploader
+	client   client
 	into     logcopy.Dir
 	passive  bool      // it takes over a shared directory, and must not displace a broker that has another
 	download *download // nil unless it has begun to replace what the directory had
@@ -62,6 +68,17 @@ type start struct {
 // enter claims the chain. It downloads most of it first, so that the previous writer works until shortly before this one does, and goes on
 // if the download fails.
 func (s *start) enter(ctx context.Context, what action, head *link) error {
+	switch mayRun, err := s.sight(ctx, s.client, head); {
+	case err != nil:
+		return err
+	case mayRun && what != restoreChain: // The directory serves meanwhile, and enterLate goes on.
+		s.expectSilence()
+		return nil
+	case mayRun && !s.passive:
+		if err := s.outwait(ctx, signsAtStart); err != nil {
+			return err
+		}
+	}
 	l, err := s.findLease(ctx)
 	if err == nil && what == restoreChain && !s.passive {
 		err = s.restore(ctx, head)
@@ -100,15 +117,9 @@ func (s *start) findLease(ctx context.Context) (*lease, error) {
 
 // acquire gets the lease, or joins that of the broker for which ctx was made with Cover.
 func (s *start) acquire(ctx context.Context, l *lease, what action) error {
-	covering, _ := ctx.Value(ownershipKey{}).(*Ownership)
-	if covering != nil {
-		if err := covering.join(s.Uploader); err != nil {
-			return err
-		}
-		s.ownership = covering
-	}
-	if covering != nil && (l.last.Number == 0 || l.last.Released) {
-		return nil
+	covered, err := s.joinCover(ctx)
+	if err != nil || covered && (l.last.Number == 0 || l.last.Released) {
+		return err
 	}
 	sent, err := l.acquire(ctx, s.bid(what))
 	switch {
@@ -116,7 +127,7 @@ func (s *start) acquire(ctx context.Context, l *lease, what action) error {
 		return errtext.Wrap(err.Error(), errors.Join(engine.ErrForeignDir, backend.ErrStandby))
 	case err != nil:
 		return err
-	case covering != nil: // The previous broker had a lease of its own, because another process had the directory of the first.
+	case covered: // The previous broker had a lease of its own, because another process had the directory of the first.
 		return l.release(ctx, s.run)
 	}
 	s.ownership.begin(l, sent)
@@ -201,7 +212,15 @@ func (u *Uploader) settle(ctx context.Context, c client, what action, p *place) 
 
 // enterLate is Open for a broker that has started without its bucket.
 func (u *Uploader) enterLate(ctx context.Context, c client) error {
-	if _, _, err := u.look(ctx, c); err != nil {
+	_, head, err := u.look(ctx, c)
+	if err != nil {
+		return err
+	}
+	mayRun, err := u.sight(ctx, c, head)
+	if mayRun {
+		err = u.outwait(ctx, signsWhileServing)
+	}
+	if err != nil {
 		return err
 	}
 	what, p, err := u.claim(ctx, c, false)

@@ -39,7 +39,7 @@ type Tuned struct {
 	HeldBytes  int64 // the most that an outage keeps on disk
 
 	LeaseTick time.Duration // the unit of the times in lease.go
-	NoLease   bool          // the broker neither asks for the bucket, nor renews or answers
+	NoLease   bool          // the broker neither reads nor writes a lease or a heartbeat
 }
 
 // TuningOf returns the settings that b brings along, with the defaults of this package filled in.

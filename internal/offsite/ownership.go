@@ -17,23 +17,26 @@ import (
 )
 
 // Ownership decides whether a process may confirm, may start a job, is ready and is live; see rightsOf. It covers one Uploader for each
-// virtual host, which are its members. Without a lease it only knows whether a member has found a claim.
+// virtual host, which are its members. Without a lease it has their heartbeat, and only knows whether one has found a claim.
 //
 // Its exported methods may be called at any time. On a nil Ownership they answer as for an owner.
 type Ownership struct {
-	// Fixed after begin.
+	// Fixed after launch.
 	root    *Uploader // the first member, whose run has the lease
 	system  *clock.Keeper
-	lease   *lease // nil: none; owned by the goroutine of keep
+	lease   *lease // nil: none; owned by the goroutine of keep or beat
 	lost    context.Context
 	lose    context.CancelCauseFunc // ends lost, and with it the uploads of all members
-	stop    context.CancelFunc      // ends the goroutine; nil without a lease
+	stop    context.CancelFunc      // ends the goroutine; nil without one
 	stopped chan struct{}           // closed when it has ended
+	beating chan struct{}           // closed when the heartbeat begins
+	claim   uint64                  // that of the run with the heartbeat; 0 with a lease
 
-	phase      atomic.Uint32           // a role other than cutOff; it only rises, under mu
-	renewed    atomic.Pointer[renewal] // nil without a lease
-	bequeathed atomic.Bool             // see Bequeath
-	late       atomic.Int32            // the members whose uploads are late
+	phase      atomic.Uint32             // a role other than cutOff; it only rises, under mu
+	renewed    atomic.Pointer[renewal]   // nil without a lease
+	bequeathed atomic.Bool               // see Bequeath
+	silentAt   atomic.Pointer[time.Time] // see expectSilence
+	late       atomic.Int32              // the members whose uploads are late
 
 	mu      sync.Mutex // guards the fields below; leaf lock
 	members map[*Uploader]*Handover
@@ -58,18 +61,32 @@ type renewal struct{ monotonic, wall time.Time }
 
 func newOwnership(root *Uploader) *Ownership {
 	o := &Ownership{root: root, system: root.client.system, members: map[*Uploader]*Handover{root: nil}, changed: make(chan struct{})}
+	o.beating = make(chan struct{})
 	o.lost, o.lose = context.WithCancelCause(context.Background())
 	return o
 }
 
 type ownershipKey struct{}
 
-// Cover returns a context with which a further broker of this process opens under the lease of o.
-func (o *Ownership) Cover(ctx context.Context) context.Context {
-	if o == nil {
+// Cover returns a context with which a further broker of this process opens under the lease or the heartbeat of u, which may be nil.
+func (u *Uploader) Cover(ctx context.Context) context.Context {
+	if u == nil || u.tuning.NoLease {
 		return ctx
 	}
-	return context.WithValue(ctx, ownershipKey{}, o)
+	return context.WithValue(ctx, ownershipKey{}, u.ownership)
+}
+
+// joinCover makes u a member of the ownership for which ctx was made with Cover, and reports whether there is one.
+func (u *Uploader) joinCover(ctx context.Context) (bool, error) {
+	covering, _ := ctx.Value(ownershipKey{}).(*Ownership)
+	if covering == nil {
+		return false, nil
+	}
+	if err := covering.join(u); err != nil {
+		return false, err
+	}
+	u.ownership = covering
+	return true, nil
 }
 
 // age returns the time since the last renewal, or 0 without a lease.
@@ -150,10 +167,14 @@ func (o *Ownership) AwaitConsumer(ctx context.Context) error {
 	return err
 }
 
-// checkLease returns an error if the lease has lapsed or is lost.
-func (o *Ownership) checkLease() error {
+// checkLease is for a start. It returns an error if the lease is lost, or has lapsed and is not renewed soon. A new lease lapses during a
+// slow listing.
+func (o *Ownership) checkLease(ctx context.Context) error {
+	_ = o.within(ctx, transferRetryTime, func(ctx context.Context) error {
+		return o.await(ctx, func() bool { return o.Lapsed() && !o.Replaced() })
+	})
 	if o.lost.Err() == nil && o.Lapsed() {
-		return errors.New(o.lapse())
+		return cmp.Or(ctx.Err(), errors.New(o.lapse()))
 	}
 	return context.Cause(o.lost)
 }
@@ -162,7 +183,7 @@ func (o *Ownership) checkLease() error {
 func (o *Ownership) lapse() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return "the lease in the bucket cannot be renewed; check the store and the network: " + o.failure
+	return "the lease in the bucket cannot be renewed; check the store and the network: " + cmp.Or(o.failure, "no answer in time")
 }
 
 func (o *Ownership) enter(r role) {
@@ -246,10 +267,7 @@ func (o *Ownership) leave(u *Uploader, reachable bool) {
 	o.stop()
 	<-o.stopped
 	if reachable {
-		ctx, cancel := context.WithCancel(context.Background())
-		defer cancel()
-		defer o.system.AfterFunc(startRetryTime, cancel)()
-		o.warnOfRelease(o.release(ctx))
+		o.warnOfRelease(o.within(context.Background(), startRetryTime, o.release))
 	}
 }
 

@@ -12,6 +12,8 @@ const (
 	smallObjectBytes = 256 << 10
 	smallWindow      = 32
 	largeWindow      = 2
+	// A download below this size is repeated like other small requests, since nobody may be serving meanwhile.
+	smallDownloadBytes = 1 << 20
 )
 
 // prefetch reads a series of objects in order. As an io.Reader it yields their concatenation. The caller must close it.
@@ -24,6 +26,7 @@ type prefetch struct {
 	next     uint64 // the first object that has not been requested
 	count    uint64
 	window   int
+	timing   timing
 	queue    []chan fetched // the reads that are under way, in order
 	progress *progress
 
@@ -36,9 +39,14 @@ type fetched struct {
 	err  error
 }
 
-func (c client) prefetch(ctx context.Context, count uint64, name func(i uint64) string, progress *progress) *prefetch {
+// prefetch reads count objects, which together have at most that many bytes.
+func (c client) prefetch(ctx context.Context, count, bytes uint64, name func(i uint64) string, progress *progress) *prefetch {
 	ctx, cancel := context.WithCancel(ctx)
-	return &prefetch{client: c, ctx: ctx, cancel: cancel, name: name, count: count, window: largeWindow, progress: progress}
+	p := &prefetch{client: c, ctx: ctx, cancel: cancel, name: name, count: count, window: largeWindow, timing: readTiming, progress: progress}
+	if bytes >= smallDownloadBytes {
+		p.timing = timingOf(usualObjectBytes)
+	}
+	return p
 }
 
 // object returns the next object, or io.EOF after the last.
@@ -47,7 +55,7 @@ func (p *prefetch) object() ([]byte, error) {
 		name, result := p.name(p.next), make(chan fetched, 1)
 		p.queue = append(p.queue, result)
 		p.reads.Go(func() { // close stops it and waits
-			data, err := p.client.readWith(p.ctx, name, timingOf(usualObjectBytes))
+			data, err := p.client.readWith(p.ctx, name, p.timing)
 			result <- fetched{data, err}
 		})
 	}

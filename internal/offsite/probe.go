@@ -97,7 +97,7 @@ func (c client) listProbes(ctx context.Context) ([]string, error) {
 		if err := inParallel(create...); err != nil {
 			return nil, err
 		}
-		names, err = request(ctx, c, "list "+probePrefix, 0, func(ctx context.Context) ([]string, error) {
+		names, err = requestListing(ctx, c, probePrefix, 0, func(ctx context.Context) ([]string, error) {
 			names, err := c.listOnce(ctx, probePrefix, most, everyName)
 			return names, cmp.Or(err, omission(names))
 		})
@@ -128,7 +128,8 @@ func (c client) race(ctx context.Context, listed []string) (twoWon bool, err err
 		name := fmt.Sprintf("%s%x-%016x", racePrefix, now.Unix(), randomID())
 		garbage = append(garbage, name)
 		var wins atomic.Int32
-		_, err = repeat(ctx, c, "create "+name, timing{timeout: 2 * requestTimeout}, func(ctx context.Context) (none struct{}, _ error) {
+		t := timing{timeout: 2 * requestTimeout, again: 2 * hedgeAfter} // Some stores take seconds to decide a race.
+		_, err = repeat(ctx, c, "create "+name, t, func(ctx context.Context) (none struct{}, _ error) {
 			return none, c.createAtOnce(ctx, name, &wins)
 		})
 		twoWon = wins.Load() > 1

@@ -28,7 +28,7 @@ type Restored struct {
 // Restore implements bourse.RestoreBucket. Its errors are those of the broker.
 func Restore(ctx context.Context, path string, b Bucket, at time.Time) (Restored, error) {
 	log := slog.New(slog.DiscardHandler)
-	l, err := restore(guard.Guard{Log: log}.Shield(ctx), newClient(b, log), path, at)
+	l, err := restore(guard.Guard{Log: log}.Shield(ctx), newClient(b, log).patiently(), path, at)
 	if err != nil {
 		return Restored{}, errtext.Errorf("restore %s: %w", path, BrokerError(err))
 	}
@@ -37,7 +37,7 @@ func Restore(ctx context.Context, path string, b Bucket, at time.Time) (Restored
 
 // Folders returns the names of the folders directly below prefix. It retries as Restore does.
 func Folders(ctx context.Context, b Bucket, prefix string) ([]string, error) {
-	return newClient(b, slog.New(slog.DiscardHandler)).folders(ctx, prefix)
+	return newClient(b, slog.New(slog.DiscardHandler)).patiently().folders(ctx, prefix)
 }
 
 // BrokerError gives an error of this package the sentinel of the broker.
@@ -256,7 +256,7 @@ func (d *download) restoreBase(ctx context.Context, b *base) error {
 	if err := d.dir.Clear(); err != nil {
 		return err
 	}
-	parts := d.client.prefetch(ctx, b.Parts, b.partName, d.progress)
+	parts := d.client.prefetch(ctx, b.Parts, b.Bytes, b.partName, d.progress)
 	defer parts.close()
 	var archive io.Reader
 	if b.Parts > 0 {
@@ -284,7 +284,11 @@ func isInvalidData(err error) bool {
 
 // appendLinks appends the links from the number first to target.
 func (d *download) appendLinks(ctx context.Context, first uint64, target *link) error {
-	objects := d.client.prefetch(ctx, target.Number+1-first, func(i uint64) string { return LinkName(first + i) }, d.progress)
+	weight := target.Weight
+	if d.last != nil && d.last.Base == target.Base {
+		weight -= d.last.Weight
+	}
+	objects := d.client.prefetch(ctx, target.Number+1-first, weight, func(i uint64) string { return LinkName(first + i) }, d.progress)
 	defer objects.close()
 	for number := first; number <= target.Number; number++ {
 		data, err := objects.object()

@@ -157,18 +157,13 @@ func (c client) deleteBefore(ctx context.Context, head *link, at time.Time, floo
 // nothing is left, since a store may cut a listing short.
 func (c client) deleteBases(ctx context.Context, low, high uint64) error {
 	left := nameRange{after: fmt.Sprintf("%s%016x", basePrefix, low), before: fmt.Sprintf("%s%016x", basePrefix, high)}
-	return c.deleteListed(ctx, basePrefix, left, isPartName)
-}
-
-// deleteListed deletes the objects in a range for whose names isOurs returns true.
-func (c client) deleteListed(ctx context.Context, prefix string, left nameRange, isOurs func(string) bool) error {
 	for {
-		names, err := c.list(ctx, prefix, listedParts, left)
+		names, err := c.list(ctx, basePrefix, listedParts, left)
 		if err != nil || len(names) == 0 {
 			return err
 		}
 		left.after = names[len(names)-1]
-		names = slices.DeleteFunc(names, func(name string) bool { return !isOurs(name) })
+		names = slices.DeleteFunc(names, func(name string) bool { return !isPartName(name) })
 		for some := range slices.Chunk(names, parallelDeletes) {
 			if err := c.deleteAll(ctx, some); err != nil {
 				return err

@@ -78,7 +78,7 @@ func (u *Uploader) openRun(ctx context.Context, c client) error {
 	if err := u.saveNote(); err != nil {
 		return err
 	}
-	if err := u.ownership.checkLease(); err != nil {
+	if err := u.ownership.checkLease(ctx); err != nil {
 		return err
 	}
 	if err := c.create(ctx, LinkName(number), l.encode()); err != nil {
@@ -98,6 +98,9 @@ func (u *Uploader) openRun(ctx context.Context, c client) error {
 	}
 	u.follower.SetStalled(false)
 	u.status.noteSuccess()
+	if u.hasHeartbeat() && u.ownership.root == u {
+		u.ownership.beginHeartbeat(u.previous.series, p.claim)
+	}
 	return nil
 }
 
@@ -338,10 +341,10 @@ func (u *Uploader) storeLink(ctx context.Context, l *link, began time.Time) erro
 	return nil
 }
 
-// awaitLease blocks while the lease has lapsed, since some stores would let a link overwrite a claim. A start fails instead.
+// awaitLease blocks while the lease has lapsed, since some stores would let a link overwrite a claim. A start waits only so long.
 func (u *Uploader) awaitLease(ctx context.Context) error {
 	if u.holdsUpStart() {
-		return u.ownership.checkLease()
+		return u.ownership.checkLease(ctx)
 	}
 	return u.ownership.await(ctx, u.ownership.Lapsed)
 }

@@ -10,8 +10,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/guard"
 	"github.com/boursemq/bourse/internal/offsite/logcopy"
 	"github.com/boursemq/bourse/storage"
@@ -44,16 +46,18 @@ type Uploader struct {
 	closing  atomic.Bool
 	stored   atomic.Uint64           // the number of the last link of this run; 0 until it is opened
 	erasure  atomic.Pointer[erasure] // the last one; nil if there was none
+	refused  atomic.Pointer[error]   // see Refusal
 	status   status
 	checks   checks
 
 	// The goroutine owns these from Start until done.
-	dir   directory
-	place *place // nil without a claim
-	links links
-	bases bases
-	prune retention
-	err   error
+	dir      directory
+	previous sighting
+	place    *place // nil without a claim
+	links    links
+	bases    bases
+	prune    retention
+	err      error
 }
 
 func newUploader(opts Options, dir directory, keeper *clock.Keeper, log *slog.Logger) *Uploader {
@@ -174,14 +178,28 @@ func (u *Uploader) work(ctx context.Context) {
 		u.ownership.replace()
 	}
 	u.status.noteEnd(err.Error())
-	if !u.closing.Load() && !u.holdsUpStart() {
-		u.follower.Fail(errors.New(err.Error())) // The errors of a Bucket must not reach the commit goroutine.
+	cause := errors.New(err.Error()) // The errors of a Bucket must not reach the commit goroutine.
+	if !isRequestError(err) && errors.Is(err, engine.ErrForeignDir) {
+		cause = errtext.Wrap(err.Error(), errors.Join(engine.ErrForeignDir, engine.ErrStorage))
+		u.refused.Store(&cause)
 	}
+	if !u.closing.Load() && !u.holdsUpStart() {
+		u.follower.Fail(cause)
+	}
+}
+
+// Refusal returns why the bucket has turned out to belong to another broker after Start, or nil. It matches ErrForeignDir, and ErrStorage
+// like any failure of the log. u may be nil.
+func (u *Uploader) Refusal() error {
+	if u == nil || u.refused.Load() == nil {
+		return nil
+	}
+	return *u.refused.Load()
 }
 
 // connect opens the run, if the start has not been able to.
 func (u *Uploader) connect(ctx context.Context) error {
-	c := u.retrying()
+	c := u.retrying().patiently()
 	for u.links.head == nil {
 		u.follower.SetStalled(true)
 		if err := u.saveNote(); err != nil { // Without it there is no point in a claim.
@@ -271,7 +289,8 @@ func (u *Uploader) endsWithin(d time.Duration) bool {
 	}
 }
 
-// Close uploads the rest and closes the run, within closeTimeout. All of the owner's records must have their outcomes, and no more follow.
+// Close uploads the rest and closes the run, within closeTimeout after the end of outwait. All of the owner's records must have their
+// outcomes, and no more follow.
 func (u *Uploader) Close() error {
 	defer func() { u.ownership.leave(u, !errors.Is(u.err, errLate)) }()
 	if u.follower == nil {
@@ -283,7 +302,7 @@ func (u *Uploader) Close() error {
 	}
 	u.closing.Store(true)
 	chans.Notify(u.wake)
-	if !u.endsWithin(closeTimeout) {
+	if !u.endsWithin(u.ownership.silenceLeft() + closeTimeout) {
 		u.abort(errLate)
 		<-u.done
 	}

@@ -28,6 +28,7 @@ type Env struct {
 	Disk       *diskhealth.Meter // nil if the engine has none
 	Compresses bool              // bodies are compressed before they go to a log on disk
 
+	Uploader     *offsite.Uploader  // nil without a bucket
 	Ownership    *offsite.Ownership // nil without a lease in a bucket
 	TracesStarts bool               // see localengine.Engine.TracesStarts
 
@@ -55,8 +56,8 @@ func (e *Env) Now() model.Instant { return e.Clock.Now() }
 // DiskMeter returns Disk, for the API.
 func (e *Env) DiskMeter() *diskhealth.Meter { return e.Disk }
 
-// BucketOwnership returns Ownership, for the other virtual hosts of this process.
-func (e *Env) BucketOwnership() *offsite.Ownership { return e.Ownership }
+// CoverBucket is offsite.Uploader.Cover, for the other virtual hosts of this process.
+func (e *Env) CoverBucket(ctx context.Context) context.Context { return e.Uploader.Cover(ctx) }
 
 // CheckOpen returns the error of Closed once Close has begun or the node has failed.
 func (e *Env) CheckOpen() error {

@@ -92,6 +92,8 @@ func (l *Leadership) lose() {
 		why := l.env.LostLog
 		if l.env.Ownership.Replaced() {
 			why = backend.ErrHandedOver
+		} else if refusal := l.env.Uploader.Refusal(); refusal != nil {
+			why = refusal
 		}
 		l.consumers.EndWhereLocked(why, func(id model.ConsumerID) bool { return !id.OfNode() })
 	}

@@ -102,6 +102,7 @@ func (rs *Set) setMode() {
 	rs.Directory = e
 	rs.env.LostLog = engine.ErrStorage
 	rs.env.Disk = e.Disk()
+	rs.env.Uploader = e.Offsite()
 	rs.env.Ownership = e.Offsite().Ownership()
 	rs.env.TracesStarts = e.TracesStarts()
 	rs.env.On.SessionsChanged = func() {}

@@ -23,11 +23,14 @@ func bucketOf(whole bourse.Bucket, dirName string) bourse.Bucket {
 	return vhostBucket{whole: whole, prefix: vhostsDir + "/" + dirName + "/"}
 }
 
-// underLeaseOf returns the context with which a virtual host shares the lease of root, so that all of them change their owner together.
-// If another process has the directory of root, the virtual host gets a lease of its own.
+// underLeaseOf returns the context with which a virtual host shares the lease or the heartbeat of root, so that all of them change their
+// owner together. If another process has the directory of root, the virtual host gets one of its own.
 func underLeaseOf(ctx context.Context, root *bourse.Broker) context.Context {
-	if own, ok := backend.PartsOf(root).Backend.(interface{ BucketOwnership() *offsite.Ownership }); ok {
-		return own.BucketOwnership().Cover(ctx)
+	type coverer interface {
+		CoverBucket(context.Context) context.Context
+	}
+	if own, ok := backend.PartsOf(root).Backend.(coverer); ok {
+		return own.CoverBucket(ctx)
 	}
 	return ctx
 }

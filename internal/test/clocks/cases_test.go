@@ -44,7 +44,7 @@ func TestKnownCases(t *testing.T) {
 	}
 }
 
-// Neither a steady clock nor a slow drift makes an idle broker write, or call its bucket. A step costs one record.
+// Neither a steady clock nor a slow drift makes an idle broker write, or upload its log. A step costs one record.
 func TestIdleBroker(t *testing.T) {
 	dir := t.TempDir()
 	inWorld(t, func(w *world) {
@@ -62,7 +62,9 @@ func TestIdleBroker(t *testing.T) {
 			w.pass(time.Hour)
 		}
 		require.Equal(w, records, inspect.Stats(w, w.b).Storage.Records)
-		require.Empty(w, bucket.TakeRequests())
+		for _, r := range bucket.TakeRequests() {
+			require.False(w, r.Is(buckettest.Create, "log/"), r)
+		}
 		w.setWrongBy(time.Hour)
 		w.pass(time.Hour)
 		require.Equal(w, records+1, inspect.Stats(w, w.b).Storage.Records)

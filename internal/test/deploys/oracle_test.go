@@ -1,7 +1,8 @@
 package deploys
 
 // This file has the oracle. No confirmed job is lost. No job runs twice or fails without a crash or an expired grace. No job starts on an
-// instance that another has replaced. Within a minute of the last deploy or crash exactly one instance serves, and then stays.
+// instance that another has replaced. Within a minute of the last deploy or crash exactly one instance serves, and then stays. After
+// an outage the service is back within seconds, and stays so.
 
 import (
 	"cmp"
@@ -193,6 +194,9 @@ func (w *world) handler(in *instance, host string) bourse.Handler {
 		if life.Err() != nil {
 			return errKilled
 		}
+		if in != nil && in.replica.stray {
+			return nil
+		}
 		j, r := w.jobs.start(who, w.successorOf(in, host), d)
 		if j.poison {
 			in.kill()
@@ -262,6 +266,36 @@ func (w *world) judge(d time.Duration) {
 	last := w.give(ready[0], job{name: "last"})
 	w.must(5*time.Second, "the instance that is ready runs a job", func() bool { return w.jobs.haveSucceeded(last...) })
 	w.jobs.checkOutcomes(w.deadLetters(ready[0]))
+}
+
+const (
+	resumeTime  = 3 * time.Second  // from the return of the store to that of the service
+	shortOutage = 8 * time.Second  // a shorter one never changes the owner
+	restartTime = 10 * time.Second // for the supervisor to restart a standby that has taken the owner for dead
+)
+
+// judgeMinuteAfterOutage is called when the store is back. Within resumeTime the owner must confirm a job, and from then on it must be the
+// one instance that is ready, and so starts jobs. With mayChange, another one may have its place.
+func (w *world) judgeMinuteAfterOutage(owner *instance, mayChange bool) {
+	back := time.Now()
+	serves := func() bool {
+		confirms := w.jobs.publish(owner.broker(mainHost), job{name: "after"}) == nil
+		return confirms && time.Since(back) <= resumeTime && w.await(resumeTime-time.Since(back), owner.isReady)
+	}
+	switch resumed := !owner.hasEnded() && serves(); {
+	case resumed:
+	case mayChange:
+		w.must(restartTime, "an instance takes over", func() bool { return len(w.ready()) == 1 && w.ready()[0] != owner })
+		owner = w.ready()[0]
+	default:
+		w.line.violate("", "%s does not serve within %v of the store", owner.name, resumeTime)
+	}
+	time.Sleep(resumeTime - time.Since(back))
+	for ; time.Since(back) < time.Minute; time.Sleep(250 * time.Millisecond) {
+		if ready := w.ready(); len(ready) != 1 || ready[0] != owner {
+			w.line.violate("", "%s is not the one instance that serves in the minute after the outage", owner.name)
+		}
+	}
 }
 
 // checkStandby wants an instance that does not serve to say so, and to refuse publishes.

@@ -321,8 +321,8 @@ func TestAnIdleOwnerCostsAtMostTwoDollarsAMonth(t *testing.T) {
 	)
 	// The manual has the price of a PUT. The others are those of the same price list.
 	perMillion := map[buckettest.Op]float64{buckettest.Create: 5, buckettest.List: 5, buckettest.Read: 0.4, buckettest.Delete: 0}
-	inEachProgram(t, func(w *world) {
-		in := w.current(w.first(release{}))
+	measure := func(w *world, of release) {
+		in := w.current(w.first(of))
 		w.give(in, job{})
 		time.Sleep(2 * time.Minute)
 		in.bucket.TakeRequests()
@@ -338,21 +338,7 @@ func TestAnIdleOwnerCostsAtMostTwoDollarsAMonth(t *testing.T) {
 		require.LessOrEqual(w.t, dollars, 2.0)
 		require.Less(w.t, len(w.store.Names(""))-objects, 20, "the objects of renewals pile up")
 		w.judge(0)
-	})
-}
-
-func TestWithoutWaitAnIdleBrokerMakesNoRequests(t *testing.T) {
-	simulate(t, readme, func(w *world) {
-		w.disturb(5 * time.Hour) // The oracle knows only supervised instances.
-		b, bucket, err := w.openAlone("alone", false)
-		require.NoError(w.t, err)
-		_, err = b.StartWork(w.ctx, queue, w.handler(nil, mainHost), bourse.WorkOptions{})
-		require.NoError(w.t, err)
-		require.True(w.t, w.uploads(b))
-		time.Sleep(time.Hour) // The broker writes one more record, half an hour after its start.
-		bucket.TakeRequests()
-		time.Sleep(3 * time.Hour)
-		require.Empty(w.t, bucket.TakeRequests())
-		require.Empty(w.t, w.store.Names("lease/"))
-	})
+	}
+	inEachProgram(t, func(w *world) { measure(w, release{}) })
+	t.Run("without Wait", func(t *testing.T) { inEachProgram(t, func(w *world) { measure(w, release{noWait: true}) }) })
 }

@@ -35,7 +35,7 @@ var traps = []struct{ name, file, right, wrong, test, found string }{
 	},
 	{
 		"an outage counts as silence", "internal/offsite/lease.go",
-		"if givesUp || after >= l.tick {", "if false {", "AnOutageOfTheStore", "should have 2 item",
+		"if ends || after >= l.tick {", "if false {", "AnOutageOfTheStore", "should have 2 item",
 	},
 	{
 		"a crash leaves no trace", "internal/localengine/offsite.go",
@@ -44,6 +44,18 @@ var traps = []struct{ name, file, right, wrong, test, found string }{
 	{
 		"only an attach leaves a trace", "internal/localengine/offsite.go",
 		"if n < t.next.Load() {", "if true {", "AJobThatEnds", "the crashes do not count|the sound jobs run",
+	},
+	{
+		"a swallowed request is not repeated", "internal/offsite/repeat.go",
+		"s.next = now.Add(s.again)", "s.next = now.Add(time.Minute)", "Outages", "does not serve within",
+	},
+	{
+		"a start ignores the heartbeat", "internal/offsite/heartbeat.go",
+		"return s.watches, nil", "return false, nil", "ASecondInstance", "the second instance fails",
+	},
+	{
+		"a virtual host ignores the heartbeat", "internal/offsite/heartbeat.go",
+		"return s.watches || !cleared, nil", "return s.watches && cleared, nil", "ASecondInstance", "the second instance has written",
 	},
 	{
 		"a refused start claims", "internal/offsite/claim.go",

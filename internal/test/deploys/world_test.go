@@ -120,7 +120,9 @@ func (w *world) must(limit time.Duration, what string, condition func() bool) {
 // release is what a replica runs.
 type release struct {
 	noLease   bool
+	noWait    bool
 	keepsDisk bool
+	dir       string // if set, its instances have this directory of the operating system
 	// fault, if not nil, runs beside each instance from its start.
 	fault func(*instance)
 }
@@ -130,6 +132,7 @@ type replica struct {
 	release
 
 	name   string
+	stray  bool            // it is no part of the service, so its jobs do not count
 	ctx    context.Context // ends when the replica is removed
 	remove context.CancelFunc
 	gone   chan struct{} // closed when its last instance has exited
@@ -272,7 +275,7 @@ type outage struct {
 	fault buckettest.Fault
 }
 
-func (w *world) newInstance(r *replica, n int, disk *storage.MemFS) *instance {
+func (w *world) makeInstance(r *replica, n int, disk *storage.MemFS) *instance {
 	in := &instance{
 		w: w, replica: r, name: fmt.Sprint(r.name, "#", n), bucket: w.store.Connect(), disk: disk, opened: make(chan struct{}),
 		brokers: map[string]*bourse.Broker{}, sockets: &unixSockets{byDir: map[string]*remotetest.Pipes{}},
@@ -281,6 +284,12 @@ func (w *world) newInstance(r *replica, n int, disk *storage.MemFS) *instance {
 	in.life, in.end = context.WithCancel(w.ctx)
 	in.bucket.SetRule(in.fateOf)
 	w.line.note(in.name, "starts")
+	return in
+}
+
+// newInstance is makeInstance for the service.
+func (w *world) newInstance(r *replica, n int, disk *storage.MemFS) *instance {
+	in := w.makeInstance(r, n, disk)
 	if w.isSettled() {
 		w.line.violate("", "%s starts, more than a minute after the last deploy or crash", in.name)
 	}
@@ -369,7 +378,11 @@ func (in *instance) fateOf(r buckettest.Request) buckettest.Fate {
 func (in *instance) options(dir string) bourse.Options {
 	tuned := offsite.Tuned{Bucket: in.bucket, FS: in.disk, SegmentBytes: 256 << 10, NoLease: in.replica.noLease}
 	log := slog.New(slog.NewTextHandler(logWriter{in}, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	return bourse.Options{Dir: dir, MinFreeDisk: -1, Logger: log, Offsite: bourse.Offsite{Bucket: tuned, Wait: true}}
+	if in.replica.dir != "" {
+		dir = in.replica.dir
+		tuned.FS = nil
+	}
+	return bourse.Options{Dir: dir, MinFreeDisk: -1, Logger: log, Offsite: bourse.Offsite{Bucket: tuned, Wait: !in.replica.noWait}}
 }
 
 // noteOpen makes a broker visible to probes and publishers.
@@ -383,7 +396,7 @@ func (in *instance) noteOpen(host string, b *bourse.Broker) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	in.brokers[host] = b
-	if isReady {
+	if isReady && !in.replica.stray {
 		w.owners[host] = in
 	}
 	if len(in.brokers) == len(w.program.hosts) {

@@ -35,10 +35,10 @@ var costTable = []costRow{
 	{true, 10, 0, 26, 140, 132},
 	{true, 1000, 0, 26, 1550, 134},
 	{true, 1000, 250_000, 26, 1900, 134},
-	{false, 10, 0, 2.6, 30, 13},
-	{false, 10, 250_000, 2.6, 45, 13},
-	{false, 1000, 0, 2.7, 1150, 14.5},
-	{false, 1000, 250_000, 2.7, 1250, 14.5},
+	{false, 10, 0, 2.9, 30, 14.5},
+	{false, 10, 250_000, 2.9, 45, 14.5},
+	{false, 1000, 0, 3, 1150, 16},
+	{false, 1000, 250_000, 3, 1250, 16},
 }
 
 // longPages makes one request for a listing, as S3 does for the up to 1,000 names that a broker reads.

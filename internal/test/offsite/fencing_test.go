@@ -84,23 +84,6 @@ func TestInstancesStartAtOnce(t *testing.T) {
 	}
 }
 
-func TestSecondWriterWithoutWait(t *testing.T) {
-	inBubble(t, false, func(t *testing.T, h *host) {
-		next := h.start("a").another()
-		require.ErrorIs(t, next.open(), bourse.ErrForeignDir)
-		h.send("b")
-		h.catchUp()
-		require.Equal(t, []string{"a", "b"}, h.backedUp(), "a refused start has disturbed the running broker")
-
-		require.NoError(t, next.restore(latest))
-		next.start("c").catchUp()
-		_ = h.Publish(ctx, job("kept", "lost")) // This is what it costs to replace a broker that does not wait.
-		elapse(time.Second)
-		h.checkReplaced()
-		require.Equal(t, []string{"a", "b", "c"}, h.backedUp())
-	})
-}
-
 // churnUntilDeleted keeps the broker busy until retention has deleted a link.
 func (h *host) churnUntilDeleted(number uint64) {
 	h.t.Helper()

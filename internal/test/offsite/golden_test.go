@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -49,20 +48,9 @@ func writeGolden(t *testing.T, h *host) {
 	step("waited")
 	h.stop()
 
-	save := func(name string, content []byte) {
-		path := filepath.Join(goldenDir, name)
-		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
-		require.NoError(t, os.WriteFile(path, content, 0o644))
-	}
-	save("times.txt", []byte(times.String()))
-	for _, name := range h.bucket.Names("") {
-		save("bucket/"+name, h.bucket.Object(name))
-	}
-	for name, content := range filesIn(t, h.disk, dataDir) {
-		if name != "reserve" { // It holds nothing.
-			save("closed/"+name, content)
-		}
-	}
+	saveGolden(t, goldenDir+"/times.txt", []byte(times.String()))
+	h.saveBucket(goldenDir + "/bucket")
+	h.saveDirectory(goldenDir + "/closed")
 }
 
 func goldenBucket(t *testing.T) *buckettest.Bucket { return bucketFrom(t, goldenDir+"/bucket") }

@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/offsite"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/buckettest"
@@ -107,7 +108,7 @@ func inBothModes(t *testing.T, f func(t *testing.T, h *host)) {
 	}
 }
 
-// skipLease is for tests that count the requests of the chain, or that would spend their time on days of renewals.
+// skipLease is for tests that count the requests of the chain, or that would spend their time on days of renewals or heartbeats.
 func (h *host) skipLease() { h.tuning.NoLease = true }
 
 func (h *host) waits() bool { return h.opts.Offsite.Wait }
@@ -117,7 +118,9 @@ func (h *host) open() (err error) {
 	opts.Logger = slog.New(slog.NewTextHandler(h.log, nil))
 	if h.bucket == nil {
 		opts.Offsite = bourse.Offsite{}
-		opts.Engine, err = bourse.NewLocalEngine(dataDir, localOptions(h.disk))
+		opts.Engine, err = localengine.Open(ctx, dataDir, localengine.Options{
+			FS: h.disk, SegmentBytes: small.SegmentBytes, CheckpointBytes: small.CheckpointBytes, CacheBytes: -1, Scratch: true,
+		})
 	} else {
 		opts.Dir = dataDir
 		opts.Offsite.Bucket = on(h.tuning, h.wrapped(), cmp.Or[storage.FS](h.files, h.disk))
@@ -177,7 +180,7 @@ func (h *host) loseDisk() {
 	h.start()
 }
 
-// withoutBucket runs f on a broker that has the directory of h, but no Offsite.
+// withoutBucket runs f on a broker that has the directory of h, but no Offsite. It opens one that has uploaded too, as a4fbc666 does.
 func (h *host) withoutBucket(f func()) {
 	h.t.Helper()
 	bucket := h.bucket

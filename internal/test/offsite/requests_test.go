@@ -110,7 +110,8 @@ func (l *life) do(step string, call, again func() error) {
 	l.mu.Unlock()
 	watchdog := time.AfterFunc(10*time.Minute, l.heal)
 	err := call()
-	require.True(l.t, watchdog.Stop(), "%s does not end; %v", step, l)
+	isWaitedFor := l.target.op == buckettest.List && l.answer.fault == buckettest.Hangs // The store answers other requests.
+	require.True(l.t, watchdog.Stop() || isWaitedFor, "%s does not end; %v", step, l)
 	if err == nil {
 		return
 	}

@@ -240,6 +240,7 @@ func TestBucketIsEmptiedUnderTheBroker(t *testing.T) {
 
 func TestBaseFromTheFuture(t *testing.T) {
 	inBubble(t, false, func(t *testing.T, h *host) {
+		h.skipLease()
 		h.opts.Clock = bourse.NewTestClock(time.Now().Add(365 * day))
 		h.start("a").stop()
 		h.opts.Clock = nil

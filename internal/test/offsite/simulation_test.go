@@ -67,7 +67,10 @@ func newSimulation(t *testing.T, seed int64, seen map[string]int) *simulation {
 	s.options.Interval = pick(d, 0, 150*time.Millisecond, 300*time.Millisecond)
 	s.tuning.SegmentBytes = pick(d, segmentBytes/2, segmentBytes)
 	s.tuning.LinkBytes = pick(d, 4<<10, 64<<10)
-	s.tuning.NoLease = true // A broker cannot hand over an engine that is wrapped, and the claim must be enough to lose nothing.
+	// A broker cannot hand over an engine that is wrapped, and the claim must be enough to lose nothing. So only some chains without Wait
+	// have a heartbeat, which is quick enough that most runs get to upload.
+	s.tuning.NoLease = seed%4 != 1
+	s.tuning.LeaseTick = 100 * time.Millisecond
 	s.oracle = newOracle(s.store, s.options.Wait)
 	return s
 }
@@ -280,7 +283,11 @@ func (s *simulation) restartInOutage() {
 func (s *simulation) loseDiskAfterOutage() {
 	s.outage()
 	s.live.network.Store(int32(healthy))
-	for before := len(s.store.Changes()); len(s.store.Changes()) < before+3; elapse(10 * time.Millisecond) {
+	uploads := func() int {
+		isHeartbeat := func(c buckettest.Change) bool { return strings.HasPrefix(c.Name, entries) }
+		return len(slices.DeleteFunc(slices.Clone(s.store.Changes()), isHeartbeat))
+	}
+	for before := uploads(); uploads() < before+3; elapse(10 * time.Millisecond) {
 		require.Less(s.t, s.live.stats().Lag, 5*time.Minute, "the uploads do not resume")
 	}
 	s.replaceDisk(s.cutLive())
@@ -323,7 +330,11 @@ func (s *simulation) compact() { require.NoError(s.t, s.live.engine.Compact(ctx)
 // rest lets retention and the daily base happen on an idle broker.
 func (s *simulation) rest() {
 	s.catchUp()
-	elapse(pick(s.dice, time.Minute, 2*time.Hour, day+time.Hour))
+	length := pick(s.dice, time.Minute, 2*time.Hour, day+time.Hour)
+	if !s.tuning.NoLease {
+		length = time.Minute
+	}
+	elapse(length)
 	s.live.startUsers()
 }
 
@@ -345,6 +356,7 @@ type reached struct {
 func (s *simulation) checkChain() {
 	for _, p := range s.processes { // With Wait, a process may end with commands that it has uploaded but not applied.
 		if p.engine != nil {
+			_ = p.disk.Remove(dataDir + "/BUCKET") // Only then it opens without its bucket.
 			_, err := brokertest.RecoverEach(dataDir, localOptions(p.disk), s.oracle.noteState)
 			require.NoError(s.t, err, p.name)
 		}
@@ -355,7 +367,7 @@ func (s *simulation) checkChain() {
 		kind := s.classify(c)
 		s.seen[kind]++
 		isLink := strings.HasSuffix(kind, "links")
-		if !isLink && (len(history) == 0 || !s.dice.oneIn(12)) {
+		if kind == "heartbeats" || !isLink && (len(history) == 0 || !s.dice.oneIn(12)) {
 			continue
 		}
 		var err error
@@ -373,6 +385,8 @@ func (s *simulation) classify(c buckettest.Change) string {
 	switch {
 	case strings.HasPrefix(c.Name, "probe"):
 		return "probes"
+	case strings.HasPrefix(c.Name, entries):
+		return "heartbeats"
 	case c.Data == nil:
 		return "deletions"
 	case !strings.HasPrefix(c.Name, links):

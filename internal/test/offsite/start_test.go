@@ -328,7 +328,9 @@ func TestRestoredDirectoryKnowsItsUnansweredLink(t *testing.T) {
 					h.bucket.SetRule(down)
 					return buckettest.Fate{Fault: buckettest.AnswerLost}
 				})
-				h.start("c").cutPower()
+				h.start("c")
+				elapse(silence + time.Second)
+				h.cutPower()
 				require.Equal(t, opening, h.bucket.Names(links)[0])
 
 				h.start().catchUp()

@@ -17,6 +17,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/buckettest"
 	"github.com/boursemq/bourse/storage"
 )
@@ -65,7 +67,7 @@ func TestARepairReachesTheBucket(t *testing.T) {
 			_, err := bourse.Repair(t.Context(), dir)
 			require.NoError(t, err)
 			require.NoError(t, os.RemoveAll(filepath.Join(dir, erased)))
-			runWith(t, bourse.Options{Dir: dir}, "d") // Its records follow those in the bucket without a gap.
+			runWith(t, unrefused(t, dir), "d") // Its records follow those in the bucket without a gap.
 			runWith(t, onDisk(dir, bucket, true))
 			require.Equal(t, []string{"a", "c", "d"}, restored(t, bucket))
 
@@ -76,17 +78,46 @@ func TestARepairReachesTheBucket(t *testing.T) {
 	}
 }
 
-// runsWithout are the ways to use a directory without its bucket.
+// unrefused returns the options with which a directory that has uploaded opens without its bucket, as it does in a4fbc666.
+func unrefused(t *testing.T, dir string) bourse.Options {
+	e, err := localengine.Open(t.Context(), dir, localengine.Options{Scratch: true})
+	require.NoError(t, err)
+	return bourse.Options{Engine: e}
+}
+
+func TestADirectoryThatHasUploadedNeedsItsBucket(t *testing.T) {
+	for _, wait := range []bool{false, true} {
+		bucket, dir, copied := buckettest.New(), t.TempDir(), t.TempDir()
+		runWith(t, onDisk(dir, bucket, wait), "a")
+		files := brokertest.ReadFiles(t, dir)
+		_, err := bourse.NewBroker(t.Context(), bourse.Options{Dir: dir})
+		require.ErrorIs(t, err, bourse.ErrForeignDir)
+		require.ErrorContains(t, err, "to give the backup up, delete its prefix in the bucket and the file "+filepath.Join(dir, "BUCKET"))
+		_, err = bourse.NewLocalEngine(dir, bourse.LocalOptions{})
+		require.ErrorIs(t, err, bourse.ErrForeignDir)
+		require.Equal(t, files, brokertest.ReadFiles(t, dir))
+		runWith(t, onDisk(dir, bucket, wait), "b")
+
+		require.NoError(t, bourse.RestoreBucket(t.Context(), copied, bucket, time.Time{}))
+		runWith(t, bourse.Options{Dir: copied}, "c")
+		require.Equal(t, []string{"a", "b", "c"}, contents(t, open(t, bourse.Options{Dir: copied})))
+
+		require.NoError(t, os.Remove(filepath.Join(dir, "BUCKET")))
+		require.Equal(t, []string{"a", "b"}, contents(t, open(t, bourse.Options{Dir: dir})))
+	}
+}
+
+// runsWithout are the ways in which earlier releases have used a directory without its bucket.
 var runsWithout = map[string]func(t *testing.T, dir string, ids ...string){
-	"this release": func(t *testing.T, dir string, ids ...string) { runWith(t, bourse.Options{Dir: dir}, ids...) },
+	"a4fbc666": func(t *testing.T, dir string, ids ...string) { runWith(t, unrefused(t, dir), ids...) },
 	"an earlier release": func(t *testing.T, dir string, ids ...string) { // It leaves BUCKET alone.
 		note, err := os.ReadFile(filepath.Join(dir, "BUCKET"))
 		require.NoError(t, err)
-		runWith(t, bourse.Options{Dir: dir}, ids...)
+		runWith(t, unrefused(t, dir), ids...)
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "BUCKET"), note, 0o600))
 	},
 	"with Compact": func(t *testing.T, dir string, ids ...string) {
-		b := open(t, bourse.Options{Dir: dir})
+		b := open(t, unrefused(t, dir))
 		enqueue(t, b, ids...)
 		require.NoError(t, b.Compact(t.Context()))
 		require.NoError(t, b.Close())

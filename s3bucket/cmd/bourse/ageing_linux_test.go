@@ -4,22 +4,14 @@ package main
 // deploy. No confirmed job may be lost. What an instance holds, its directory and the bucket must level off.
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"flag"
 	"fmt"
-	"io"
-	"log"
 	"maps"
-	"net/http"
-	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -39,7 +31,6 @@ const jobsOfInstance = 500
 type ageing struct {
 	*service
 	owner   *process
-	broken  atomic.Bool
 	samples levels.Samples
 }
 
@@ -51,7 +42,8 @@ func TestAgeing(t *testing.T) {
 	a.options = []string{"-window=1m"}
 	a.insertLink()
 	a.owner = a.launch(busy)
-	faults := []func(){a.killOwner, func() { a.breakLink(8 * time.Second) }, a.pauseOwner, func() { a.breakLink(30 * time.Second) }}
+	outage := func(d time.Duration) func() { return func() { a.breakLink(d, a.owner) } }
+	faults := []func(){a.killOwner, outage(8 * time.Second), a.pauseOwner, outage(30 * time.Second)}
 	rounds := 0
 	for end := time.Now().Add(*age); time.Now().Before(end); rounds++ {
 		for range 3 {
@@ -66,39 +58,6 @@ func TestAgeing(t *testing.T) {
 	report, err := a.samples.Judge()
 	t.Logf("%d deploys and %d faults\n%s", 3*rounds, rounds, strings.Join(report, "\n"))
 	require.NoError(t, err)
-}
-
-// insertLink puts a proxy before the store. While the link is broken, requests and answers are lost without a sign.
-func (a *ageing) insertLink() {
-	const variable = "AWS_ENDPOINT_URL="
-	i := slices.IndexFunc(a.environment, func(entry string) bool { return strings.HasPrefix(entry, variable) })
-	store, err := url.Parse(strings.TrimPrefix(a.environment[i], variable))
-	require.NoError(a.t, err)
-	loseIfBroken := func(ctx context.Context) error {
-		if a.broken.Load() {
-			<-ctx.Done()
-		}
-		return ctx.Err()
-	}
-	proxy := httputil.NewSingleHostReverseProxy(store)
-	proxy.ErrorLog = log.New(io.Discard, "", 0)
-	proxy.ModifyResponse = func(r *http.Response) error { return loseIfBroken(r.Request.Context()) }
-	link := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		body, err := io.ReadAll(r.Body) // The server notices only after the body that a client has given up.
-		if err == nil && loseIfBroken(r.Context()) == nil {
-			r.Body = io.NopCloser(bytes.NewReader(body))
-			proxy.ServeHTTP(w, r)
-		}
-	}))
-	a.t.Cleanup(link.Close)
-	a.environment[i] = variable + link.URL
-}
-
-func (a *ageing) breakLink(d time.Duration) {
-	a.broken.Store(true)
-	<-time.After(d)
-	a.broken.Store(false)
-	a.await(a.owner, strings.Count(a.owner.output(), "job confirmed")+100, "job confirmed")
 }
 
 func (a *ageing) killOwner() {

@@ -40,14 +40,17 @@ func TestOnSeaweedFS(t *testing.T) {
 	m := newMachine(t)
 	m.environment = append(m.environment, "BOURSE_SECRET="+secret, "BOURSE_HTTP=off")
 	tests := map[string]func(*testing.T){
-		"page":              m.followPage,
-		"mistakes":          m.makeMistakes,
-		"deploys":           m.deploy,
-		"loss-without-wait": m.loseWithoutWait,
-		"service-deploys":   m.deployService,
-		"poison":            m.containPoison,
-		"rollback-failure":  m.rollBack(fails),
-		"rollback-crash":    m.rollBack(crashes),
+		"page":                m.followPage,
+		"mistakes":            m.makeMistakes,
+		"deploys":             m.deploy,
+		"loss-without-wait":   m.loseWithoutWait,
+		"service-deploys":     m.deployService,
+		"outages":             m.outlastOutages,
+		"staging-beside-wait": m.startStaging("-offsite-wait"),
+		"staging":             m.startStaging(),
+		"poison":              m.containPoison,
+		"rollback-failure":    m.rollBack(fails),
+		"rollback-crash":      m.rollBack(crashes),
 	}
 	for n := range killSeries {
 		tests[fmt.Sprint("kills-", n)] = m.killAndDelete
@@ -254,4 +257,31 @@ func (m *machine) loseWithoutWait(t *testing.T) {
 	lost := l.missing(t, client)
 	require.NotEmpty(t, lost)
 	t.Logf("a kill lost %d of %d confirmed jobs", len(lost), l.count())
+}
+
+// Staging has the URL of production and no Wait. It starts on an empty directory, and then on a copy.
+func (m *machine) startStaging(options ...string) func(*testing.T) {
+	return func(t *testing.T) {
+		url, copied, restored := "s3://jobs/"+t.Name(), t.TempDir(), t.TempDir()
+		options := append([]string{"-offsite", url}, options...)
+		production := m.serve(t, t.TempDir(), "127.0.0.1:0", options...)
+		m.run(t, `echo '{"queues": [{"name": "mail", "durable": true}]}' | bourse definitions import - `+production.dir)
+		m.run(t, "bourse publish "+production.dir+" mail first")
+		require.Regexp(t, "another broker is running|still running without Wait",
+			m.run(t, "! bourse serve -listen off -offsite "+url+" -dir "+t.TempDir()))
+
+		m.run(t, fmt.Sprintf("cd %s; cp FORMAT BUCKET LABEL *.log %s", production.dir, copied))
+		staging := m.serve(t, copied, "127.0.0.1:0", "-offsite", url)
+		m.run(t, "bourse publish "+copied+" mail of-staging")
+		testenv.Until(t, staging.hasExited, "the end of staging")
+		require.Contains(t, staging.output(), "another broker is running")
+
+		m.run(t, "bourse publish "+production.dir+" mail second")
+		production.stop(t, syscall.SIGTERM)
+		require.Contains(t, m.run(t, "! bourse serve -listen off -dir "+production.dir), "to give the backup up")
+		m.serve(t, production.dir, "127.0.0.1:0", options...)
+		jobs := m.run(t, fmt.Sprintf("bourse restore %s %s; bourse browse %[2]s mail", url, restored))
+		require.Regexp(t, `(?s)first.*second`, jobs)
+		require.NotContains(t, jobs, "of-staging")
+	}
 }

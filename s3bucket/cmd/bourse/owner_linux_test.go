@@ -1,15 +1,17 @@
 package main
 
-// Goal: a service without a disk gets through overlapping deploys, a job that ends its process, and a rollback. Method: real processes with
-// the default lease start on empty directories. Their output is compared with the confirmed jobs at the end.
+// Goal: a service without a disk gets through overlapping deploys, outages, a job that ends its process, and a rollback. Method: real
+// processes with the default lease start on empty directories. Their output is compared with the confirmed jobs at the end.
 
 import (
 	"flag"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -55,6 +57,23 @@ func (m *machine) deployService(t *testing.T) {
 	}
 	s.awaitLoad(old)
 	s.finish(old)
+}
+
+// The old release stays as a standby, and must not take the bucket back.
+func (m *machine) outlastOutages(t *testing.T) {
+	s := m.newService(t)
+	s.insertLink()
+	old := s.launch(busy)
+	s.awaitLoad(old)
+	owner := s.launch(busy)
+	s.awaitLoad(owner)
+	for _, length := range []time.Duration{5 * time.Second, 7500 * time.Millisecond, 30 * time.Second} {
+		s.breakLink(length, owner)
+		s.await(owner, strings.Count(owner.output(), "job confirmed")+1500, "job confirmed") // That takes longer than a lease.
+		require.False(t, old.hasExited(), jobEvent.ReplaceAllString(old.output(), ""))
+	}
+	old.stop(t, syscall.SIGTERM)
+	s.finish(owner)
 }
 
 // The old instance must end by itself, so that any supervisor restarts it.

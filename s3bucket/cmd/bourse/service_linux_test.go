@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -135,6 +136,7 @@ type service struct {
 	url       string
 	options   []string
 	instances []*process
+	broken    atomic.Bool // see insertLink
 
 	// The lost instances were killed or paused, so their jobs may run again. Their heirs came next, and get those jobs with a failure.
 	lost, heirs []*process
