@@ -47,6 +47,8 @@ type Broker struct {
 	given    Engine        // Options.Engine; may be nil
 	parts    backend.Parts // see setHandle
 
+	prepareStop func(context.Context) error // see direct.Parts; fixed after NewBroker
+
 	closing     atomic.Bool
 	deadLetters backend.DeadLetterQueues
 	handlers    meter.Handlers
@@ -128,6 +130,7 @@ func openBroker(ctx context.Context, opts Options) (*Broker, error) {
 	b.noBackoff = n.NoBackoffWarnings()
 	if node := n.Replicas.Node; node != nil {
 		direct.PartsOf(node).ShareJobProblems(b.health)
+		b.prepareStop = direct.PartsOf(node).PrepareStop
 		node.OnRemoval(b.Shutdown)
 	}
 	return b, nil
@@ -160,7 +163,9 @@ func diskOf(on backend.Backend) *diskhealth.Meter {
 // immediately, and the error matches ctx.Err(). Shutdown also returns an error if a handler is still running after its grace period,
 // including one whose Work has lost its session or its queue. So nil means that all handlers have returned.
 //
-// After ctx has ended, a cluster node waits for no other node that is stopping, and at most an election timeout for its last acks.
+// If a majority depends on a cluster node, it also hands its vote and its replicas over to nodes that keep running. If that copy does not
+// end within ctx, the error matches replicate.ErrStillMember. After ctx has ended, a cluster node waits for no other node that is
+// stopping, and at most an election timeout for its last acks.
 //
 // Subscribe and Subscription.Next return ErrClosed from the start of Shutdown. The program has 10 seconds, the default of Grace, to settle
 // the deliveries that Next has returned. When that time or ctx ends, the rest are requeued without a failure, which is no error. Shutdown
@@ -177,11 +182,16 @@ func (b *Broker) Shutdown(ctx context.Context) error {
 	grace, endGrace := context.WithCancel(b.guard.Shield(ctx))
 	defer endGrace()
 	defer b.clock.AfterFunc(defaultGrace, endGrace)()
+	needed := b.leaveMajorities(ctx) // the handlers end meanwhile
 	late := b.awaitHandlers(ctx)
 	_ = b.workers.Disk.UnlessHung(func() error { // Close reports a hung disk
 		awaitSettled(grace, stopped)
 		return nil
 	})
+	if needed == nil {
+		needed = b.leaveMajorities(ctx) // another node may have failed since
+	}
+	late = errors.Join(needed, late)
 	if client, ok := b.backend.(backend.Flusher); ok {
 		client.Flush(ctx)
 	}
@@ -195,6 +205,17 @@ func (b *Broker) Shutdown(ctx context.Context) error {
 		late = errors.Join(late, errorf("shutdown: not everything is confirmed: %w", ctx.Err()))
 	}
 	return errors.Join(late, err)
+}
+
+// leaveMajorities waits until no majority of a cluster depends on this node, and returns why it has given up.
+func (b *Broker) leaveMajorities(ctx context.Context) error {
+	if b.prepareStop == nil {
+		return nil
+	}
+	if err := b.prepareStop(b.guard.Shield(ctx)); err != nil {
+		return errorf("shutdown: %w", err)
+	}
+	return nil
 }
 
 // awaitHandlers waits until every Work has stopped, and returns why it has given up.

@@ -62,11 +62,16 @@ type Config struct {
 	// ReplaceAfter is how long a member may be down before it is removed: a spare at once, a voter as soon as a spare can take its
 	// place. With Replicas, its replicas are first rebuilt on other nodes, which begins after that time. Default 10 minutes; at least
 	// 100 × RTT; negative: never, except by Name. The value of the node that leads the metadata group counts. It needs Join.
+	//
+	// Unless it is negative, a member that has stopped by Broker.Shutdown is waited for only two leases, 20 seconds by default.
 	ReplaceAfter time.Duration
 	// Replicas is how many nodes of a new cluster store a queue that does not set Queue.Replicas: 1, 3, 5 or EveryNode. The default
 	// tolerates as many failures as Expect suggests: 3, and 5 from Expect 5 on, and EveryNode below Expect 3. It counts only while the
-	// cluster forms, and when it is imported, restored or recovered; there the default is EveryNode unless RestoreID is set. For a cluster
-	// that exists, call Broker.Rebalance. It needs Join.
+	// cluster forms, and when it is imported, restored or recovered; there Groups without RestoreID makes the default EveryNode. For a
+	// cluster that exists, call Broker.Rebalance. It needs Join.
+	//
+	// If Replicas or Groups is set, the queues spread over all nodes. Otherwise they live on the voters, except those with Shards or with
+	// more replicas than there are voters, and further nodes only forward calls.
 	Replicas int
 	// Zone names the failure domain of this node, such as a rack or an availability zone: up to 64 printable ASCII characters
 	// without spaces. The replicas of a queue go to different zones, and so do the voters when they are chosen. A node without one shares
@@ -133,9 +138,9 @@ type Config struct {
 	// group and groups never end, so a lower value only prevents new groups. The metadata group and the group of the parking queue do not
 	// count. A Declare that creates a group waits for its first election, which takes up to a second while a node is down.
 	//
-	// The default is the largest of 3, Expect and the number of members, for each value of Queue.Replicas, and a sharded queue may add a
-	// group for each shard. A group occupies as many nodes as it has replicas. So if the queues of three nodes are to spread over more than
-	// nine, set Groups before they are declared. A cluster that was founded with another default keeps it: 32, or with
+	// The default is the largest of 3, Expect and the number of nodes that store queues, for each value of Queue.Replicas, and a sharded
+	// queue may add a group for each shard. A group occupies as many nodes as it has replicas. So if the queues of three nodes are to spread
+	// over more than nine, set Groups before they are declared. A cluster that was founded with another default keeps it: 32, or with
 	// Replicas 8 for each node if that is more.
 	Groups int
 
@@ -202,7 +207,8 @@ type Config struct {
 	// records go to the Logger of the node that was started last. The handler is called like that of bourse.Options.Logger.
 	Logger *slog.Logger
 
-	seams seam.Seams // zero, except in tests
+	moreGroups bool       // Groups was not set, so the number of groups grows with the cluster
+	seams      seam.Seams // zero, except in tests and in bourse-node
 }
 
 // complete returns a checked copy with the defaults filled in.
@@ -211,6 +217,7 @@ func (c Config) complete() (Config, error) {
 	c.Cluster = cmp.Or(c.Cluster, "bourse")
 	c.RTT = cmp.Or(c.RTT, timing.DefaultRTT)
 	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, 64<<20)
+	c.moreGroups = c.Groups == 0
 	c.Groups = cmp.Or(c.Groups, defaultGroups)
 	c.Logger = logging.Detach(c.Logger)
 	check := c.checkFixed
@@ -328,12 +335,15 @@ func (c Config) restoration(at bootstrap.Location) *membership.Restoration {
 	if at.Origin == nil || at.File.Table != nil {
 		return nil
 	}
-	r := &membership.Restoration{ID: at.Origin.RestoreID}
-	if c.Replicas != 0 || r.ID != "" {
+	r := &membership.Restoration{ID: at.Origin.RestoreID, OnVoters: c.onVoters()}
+	if c.Replicas != 0 || r.ID != "" || r.OnVoters {
 		r.Replicas = c.formingReplicas()
 	}
 	return r
 }
+
+// onVoters returns the membership.Table.OnVoters that the node asks of a new cluster.
+func (c Config) onVoters() bool { return c.Replicas == 0 && c.moreGroups && !c.seams.Spread }
 
 // formingReplicas returns the membership.Table.Replicas that the node asks of a new cluster.
 func (c Config) formingReplicas() int {

@@ -15,8 +15,8 @@
 //	}
 //	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: node})
 //
-// All instances use the same Config, except for Name. Later ones join as spares, and [Node.Leave] takes a node out. [Import] and [Restore]
-// start a cluster with the data of a single process or of a backup, and [Recover] with what is left after a majority is lost.
+// All instances use the same Config, except for Name. Later ones join as spares, and Broker.Shutdown is enough to end one. [Import] and
+// [Restore] start a cluster with the data of a single process or of a backup, and [Recover] with what is left after a majority is lost.
 //
 // For deployment, and for how a clustered broker differs from a single process, see docs/cluster/start.md. For replicas and zones see
 // docs/cluster/placement.md.

@@ -64,15 +64,18 @@ func (n *Node) Slept() time.Duration { return n.suspends.Total() }
 
 // DefaultGroups returns the default of Config.Groups for the present members, or 0 if that option is set. Only brokers call it.
 func (n *Node) DefaultGroups() int {
-	if !n.moreGroups {
+	if !n.cfg.moreGroups {
 		return 0
+	}
+	if table := n.cluster.Table(); table != nil && table.OnVoters {
+		return max(minGroups, table.Voters)
 	}
 	return max(minGroups, n.cfg.Expect, len(n.cluster.Members()))
 }
 
 // Groups returns Config.Groups, or its default in a cluster that had queues before machine.RulesOutages.
 func (n *Node) Groups() int {
-	if n.moreGroups && n.cluster.Placed() {
+	if n.cfg.moreGroups && n.cluster.Placed() {
 		return placement.DefaultGroups(len(n.cluster.Members()))
 	}
 	return n.cfg.Groups

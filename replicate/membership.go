@@ -10,7 +10,8 @@ var (
 	// ErrRemovalCancelled ends a Leave or LeaveOnStop whose removal was cancelled. The node remains a member.
 	ErrRemovalCancelled = members.ErrCancelled
 
-	// ErrStillMember means that LeaveOnStop has not removed the node, and that no removal is pending.
+	// ErrStillMember means that LeaveOnStop has not removed the node, and that no removal is pending. From Broker.Shutdown it means that
+	// the node could not hand over although a majority depends on it. Either way, keep its directory.
 	ErrStillMember = members.ErrStillMember
 )
 
@@ -24,7 +25,7 @@ var (
 // Errors are those of Remove. If ctx ends after the request was accepted, the error says what the removal waits for, and the removal
 // continues, even if the process stops. After CancelRemoval the error matches ErrRemovalCancelled, and the broker keeps working.
 //
-// Leave shrinks the cluster as long as a majority remains. So in a handler of SIGTERM, call LeaveOnStop instead.
+// Leave shrinks the cluster as long as a majority remains. So in a handler of SIGTERM, call Broker.Shutdown or LeaveOnStop instead.
 func (n *Node) Leave(ctx context.Context) error {
 	return n.unlessFailed(func() error { return n.departure.Leave(ctx) })
 }

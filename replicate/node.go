@@ -46,8 +46,7 @@ import (
 type Node struct {
 	directHandle
 
-	cfg        Config
-	moreGroups bool // Config.Groups was not set, so the number of groups grows with the cluster
+	cfg Config
 
 	// The parts of the node. newNode creates and connects them, and DESIGN.md says what each does.
 	stopper     *stopper.Stopper
@@ -81,6 +80,7 @@ type Node struct {
 	coordinator *members.Coordinator
 	departure   *members.Departure
 	guard       *disruption.Guard
+	shutdown    *disruption.Shutdown
 	jointStop   *disruption.JointStop
 	finder      *discovery.Finder
 	arbiter     *discovery.Arbiter
@@ -116,26 +116,24 @@ type directHandle = direct.Handle
 // ErrForeignDir or ErrStorage. ErrDamaged is such an error, and names the file and the offset. Start returns it only for a corrupt
 // node that may not rejoin: with Config.NoRejoin or Config.KeepDamaged, or with fewer than three members.
 func Start(cfg Config) (*Node, error) {
-	moreGroups := cfg.Groups == 0
 	cfg, err := cfg.complete()
 	if err != nil {
 		return nil, fmt.Errorf("replicate: %w", err)
 	}
 	defer logging.Flush(cfg.Logger)
-	n, err := startNode(cfg, moreGroups)
+	n, err := startNode(cfg)
 	if errors.Is(err, bootstrap.ErrReplaced) { // the directory says so by now, so the second attempt starts a new node
-		n, err = startNode(cfg, moreGroups)
+		n, err = startNode(cfg)
 	}
 	return n, datadir.WithRemedy(err, cfg.joins())
 }
 
-func startNode(cfg Config, moreGroups bool) (*Node, error) {
+func startNode(cfg Config) (*Node, error) {
 	cfg, at, err := cfg.located()
 	if err != nil {
 		return nil, fmt.Errorf("replicate: start node %s in %s: %w", cfg.nodeName(), cfg.Dir, err)
 	}
 	n := newNode(cfg, at)
-	n.moreGroups = moreGroups
 	if err := n.open(); err != nil {
 		return nil, fmt.Errorf("replicate: start node %s in %s: %w", cfg.nodeName(), cfg.Dir, err)
 	}
@@ -217,6 +215,7 @@ func (n *Node) unlessFailed(call func() error) error {
 func (n *Node) close() error {
 	if n.disk.Failure() == nil {
 		n.departure.AwaitRemoval()
+		n.shutdown.End()
 	}
 	n.stopper.Stop()
 	n.balancer.HandOver()

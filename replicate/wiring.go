@@ -56,12 +56,13 @@ func newNode(cfg Config, at bootstrap.Location) *Node {
 	n.wireGroups()
 	n.wireHealth()
 	n.wireLeaders()
-	n.wireMembers()
+	n.wireMembers(at)
 	n.wirePlacement()
 	n.wireGuard()
 	n.wireStarter(at)
 	n.directHandle = direct.NewHandle(direct.Parts{
 		FastTransient: cfg.FastTransient, Link: n.proxies, Disk: n.disk, ShareJobProblems: n.health.ShareJobProblems,
+		PrepareStop: n.shutdown.Await,
 		ShareClocks: func(m *clock.Majority) {
 			n.clocks.Attach(m)
 			n.announce()
@@ -263,12 +264,13 @@ func (n *Node) wireLeaders() {
 	})
 }
 
-func (n *Node) wireMembers() {
+func (n *Node) wireMembers(at bootstrap.Location) {
 	cfg := &n.cfg
 	n.tables = members.NewTables(members.TablesEnv{
 		NodeID: cfg.NodeID, Joins: cfg.joins(), Dir: cfg.Dir, Timing: cfg.timing(), Logger: cfg.Logger,
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper, Transport: n.transport, Identity: n.identity,
 		Host: n.host, Groups: n.groups,
+		Stopped:   at.File.Stopped,
 		Proposing: cfg.seams.Proposing,
 	})
 	n.finder = discovery.New(discovery.Env{
@@ -346,11 +348,16 @@ func (n *Node) wirePlacement() {
 func (n *Node) wireGuard() {
 	cfg := &n.cfg
 	n.guard = disruption.New(disruption.Env{
-		NodeID: cfg.NodeID, Joins: cfg.joins(), ReplaceAfter: cfg.ReplaceAfter, Timing: cfg.timing(),
+		NodeID: cfg.NodeID, Joins: cfg.joins(), ReplaceAfter: cfg.ReplaceAfter, Timing: cfg.timing(), Logger: cfg.Logger,
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper, Health: n.health, Tables: n.tables, Disk: n.disk,
-		Needs: n.groups.Needs,
-		Leads: func() bool { return n.groups.Leader(1) == cfg.NodeID },
+		Groups:   n.groups,
+		Features: n.Features,
+		Announce: func() {
+			n.announce()
+			n.coordinator.Poke()
+		},
 	})
+	n.shutdown = disruption.NewShutdown(n.guard)
 	n.jointStop = disruption.NewJointStop(disruption.JointStopEnv{
 		NodeID: cfg.NodeID, Timing: cfg.timing(), Cluster: n.cluster, Peers: n.peers, Stopper: n.stopper, Groups: n.groups,
 		Announce: n.announce,
@@ -369,7 +376,7 @@ func (n *Node) wireStarter(at bootstrap.Location) {
 	n.files = hc.Expert.FS
 	n.starter = bootstrap.New(bootstrap.Env{
 		NodeID: cfg.NodeID, Address: cfg.RaftAddress, Dir: cfg.Dir, Members: cfg.Members, Joins: cfg.joins(), Expect: cfg.Expect,
-		Replicas: cfg.formingReplicas(), Zone: cfg.Zone, NoRejoin: cfg.NoRejoin, KeepDamaged: cfg.KeepDamaged,
+		Replicas: cfg.formingReplicas(), OnVoters: cfg.onVoters(), Zone: cfg.Zone, NoRejoin: cfg.NoRejoin, KeepDamaged: cfg.KeepDamaged,
 		RestoreID: cfg.RestoreID, CacheBytes: cfg.CacheBytes, Timing: cfg.timing(), Logger: cfg.Logger,
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper, Followers: n.followers, Transport: n.transport,
 		Identity: n.identity, Features: n.features, Host: n.host, Groups: n.groups, Health: n.health, Finder: n.finder,

@@ -98,6 +98,9 @@ type Parts struct {
 	ShareClocks func(*clock.Majority)
 	// ShareJobProblems makes the nodes exchange the problems of their monitors.
 	ShareJobProblems func(*jobhealth.Monitor)
+	// PrepareStop tells the cluster of a Shutdown, and waits while the node hands over what a majority needs. It follows HandOver, may
+	// be called again, and may be nil.
+	PrepareStop func(context.Context) error
 }
 
 // Handle gives its Parts to the ClusterNode that embeds it.

@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/cli"
 	"github.com/boursemq/bourse/replicate"
+	"github.com/boursemq/bourse/replicate/internal/seam"
 )
 
 // clusterFlags are the options of clusterConfig, apart from the secrets.
@@ -75,6 +76,7 @@ func clusterConfig(c cli.Call, dir string) (cfg replicate.Config, err error) {
 	cfg.KeyFile = cli.Option[string](c, "raft-key")
 	cfg.CertName = cli.Option[string](c, "raft-cert-name")
 	cfg.Dir = dir
+	seam.Of(&cfg).Spread = true
 	cfg.Join = strings.Fields(strings.ReplaceAll(join, ",", " "))
 	cfg.Secret, cfg.PreviousSecret, err = c.Secrets()
 	if err == nil {

@@ -22,6 +22,8 @@ func moveOldDataAside(env LocateEnv) error {
 	switch {
 	case err != nil:
 		return err
+	case file.Dropped():
+		env.Logger.Info("the cluster has gone on without this node since its shutdown, so it joins as a new one", "data", aside)
 	case file.Replaced(), file.Removed() && !env.NoRejoin:
 		why := "this node was removed from its cluster, so it joins as a new one"
 		if file.Replaced() {

@@ -55,7 +55,8 @@ type Env struct {
 	Members     map[uint64]string
 	Joins       bool
 	Expect      int
-	Replicas    int // what the node asks of a new cluster, as in membership.Table
+	Replicas    int  // what the node asks of a new cluster, as in membership.Table
+	OnVoters    bool // likewise
 	Zone        string
 	RestoreID   string
 	NoRejoin    bool
@@ -228,6 +229,7 @@ func (s *Starter) enter(c *datadir.Contents, corrupt error) (err error) {
 	}
 	good := record.Phase == identity.Member && s.probe()
 	err = judge()
+	s.awaitDrop()
 	if errors.Is(err, discovery.ErrStartAgain) {
 		return ErrReplaced
 	}
@@ -247,13 +249,29 @@ func (s *Starter) enter(c *datadir.Contents, corrupt error) (err error) {
 func (s *Starter) seeker() *membership.Seeker {
 	left, restoreID := datadir.HasLeft(s.env.Dir)
 	seeker := &membership.Seeker{
-		Node: s.env.NodeID, Address: s.env.Address, Expect: s.env.Expect, Replicas: s.env.Replicas, Zone: s.env.Zone,
-		Naming: s.env.Cluster.OwnNaming(), JoinsOnly: left || s.env.RestoreID != "", RestoreID: s.env.RestoreID, Left: restoreID,
+		Node: s.env.NodeID, Address: s.env.Address, Expect: s.env.Expect, Replicas: s.env.Replicas, OnVoters: s.env.OnVoters,
+		Zone: s.env.Zone, Naming: s.env.Cluster.OwnNaming(),
+		JoinsOnly: left || s.env.RestoreID != "", RestoreID: s.env.RestoreID, Left: restoreID,
 	}
 	if !seeker.JoinsOnly {
 		seeker.Promise = s.env.Promise
 	}
 	return seeker
+}
+
+// awaitDrop waits briefly if the cluster is just removing this node for having stayed away. The node can then join as a new one within
+// this Start. Otherwise its broker would open, only to be shut down.
+func (s *Starter) awaitDrop() {
+	for limit := time.Now().Add(s.env.Timing.Request()); time.Now().Before(limit); {
+		table := s.env.Cluster.Table()
+		if table == nil {
+			return
+		}
+		m, _ := table.Member(s.env.NodeID)
+		if m.Role != membership.Removing || !m.Replaced || !s.env.Stopper.Sleep(s.env.Timing.RTT) {
+			return
+		}
+	}
 }
 
 // checkRemoved returns the error of Start for a node that knows that it was removed, and otherwise nil.

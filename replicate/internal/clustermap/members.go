@@ -64,7 +64,8 @@ type Map struct {
 	seeker     atomic.Pointer[membership.Seeker] // nil once the node has the data of a cluster
 	fixedNames atomic.Pointer[map[uint64]string] // see RaftAddresses; nil until the node has chosen them
 
-	naming naming
+	naming   naming
+	shutdown atomic.Int32 // see OwnShutdown
 
 	owner    datadir.Owner // set before Dragonboat starts, and read only after that
 	replicas sync.Map      // by group: the id of this node's replica, if package layout or a demotion has issued it
@@ -114,7 +115,15 @@ func (m *Map) Held() string {
 // SetHeld sets the result of Held.
 func (m *Map) SetHeld(why string) { m.held.Store(&why) }
 
-// Replaced reports whether the cluster has removed this node by itself, because it was away for Config.ReplaceAfter.
+// OwnShutdown returns what this node announces about its shutdown.
+func (m *Map) OwnShutdown() membership.Shutdown { return membership.Shutdown(m.shutdown.Load()) }
+
+// SetOwnShutdown sets the result of OwnShutdown, and reports whether that has changed it.
+func (m *Map) SetOwnShutdown(s membership.Shutdown) bool {
+	return m.shutdown.Swap(int32(s)) != int32(s)
+}
+
+// Replaced reports whether the cluster has removed this node by itself, because it was away for too long.
 func (m *Map) Replaced() bool { return datadir.Members{Node: m.self, Table: m.Table()}.Replaced() }
 
 // Table returns the newest table that the node has heard of. It is nil if the members are fixed, or if the node has not joined yet.

@@ -1,7 +1,7 @@
 package datadir
 
-// Goal: every later release reads the files that no golden cluster has: a deflated identity, and the addresses of members that have moved.
-// Method: 3b12fdf3 wrote the values below into testdata/golden, which is never rewritten.
+// Goal: every later release reads the files that no golden cluster has: a deflated identity, the addresses of members that have moved, and
+// a member table in the middle of a scale-down. Method: the values below were written into testdata/golden, which is never rewritten.
 
 import (
 	"os"
@@ -10,12 +10,23 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/replicate/internal/identity"
+	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
 var goldenAddresses = Addresses{
 	RaftAddresses: map[uint64]string{1: "127.0.0.1:7001"}, Offered: map[uint64]string{2: "127.0.0.2:7002"}, Cluster: 3,
 	Moved: map[uint64]MovedMember{4: {Configured: "127.0.0.4:7004", Address: "127.0.0.5:7005"}},
 }
+
+var goldenMembers = Members{Node: 1, Stopped: []uint64{2}, Table: &membership.Table{
+	Cluster: 5, Version: 9, Voters: 3, Expect: 3, Replicas: 3, OnVoters: true,
+	Members: []membership.Member{
+		{Node: 1, Name: "node-1:1", Role: membership.Voter, Shutdown: membership.Stopped},
+		{Node: 2, Name: "node-2:1", Role: membership.Voter, Shutdown: membership.HandingOver},
+	},
+	Gone:     []membership.Gone{{Node: 3, Replaced: true, Stopped: true}},
+	Restored: membership.Restoration{At: 4, Replicas: 3, OnVoters: true},
+}}
 
 func goldenIdentity() identity.Record {
 	marks := identity.Marks{Told: map[uint64]uint64{7: 8}, Served: 9, Partial: true}
@@ -36,6 +47,10 @@ func TestGoldenFiles(t *testing.T) {
 	addresses, err := ReadAddresses(dir)
 	require.NoError(t, err)
 	require.Equal(t, goldenAddresses, addresses)
+
+	members, err := ReadMembers(dir)
+	require.NoError(t, err)
+	require.Equal(t, goldenMembers, members)
 
 	record, _, err := ReadIdentity(dir)
 	require.NoError(t, err)

@@ -11,6 +11,10 @@ type Members struct {
 	Node    uint64
 	Table   *membership.Table    `json:",omitempty"` // the newest that the node has heard of
 	Promise *membership.Proposal `json:",omitempty"` // until it has a table
+
+	// Stopped lists the members that were running or shutting down when this node shut down, if that left no majority to record their
+	// shutdowns in the table.
+	Stopped []uint64 `json:",omitempty"`
 }
 
 // Write replaces MembersFile in a directory, atomically and durably.
@@ -38,10 +42,14 @@ func (f Members) Removed() bool {
 }
 
 // Replaced reports whether the cluster has removed the node by itself.
-func (f Members) Replaced() bool {
-	if f.Table == nil {
-		return false
+func (f Members) Replaced() bool { return f.gone().Replaced }
+
+// Dropped reports whether it has done so after the node had stopped in good order, as in any scale-down.
+func (f Members) Dropped() bool { return f.Replaced() && f.gone().Stopped }
+
+func (f Members) gone() (gone membership.Gone) {
+	if f.Table != nil {
+		gone, _ = f.Table.Former(f.Node)
 	}
-	gone, _ := f.Table.Former(f.Node)
-	return gone.Replaced
+	return gone
 }

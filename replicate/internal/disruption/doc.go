@@ -10,17 +10,19 @@
 // A reservation has a duration and no deadline, so no wall clock matters. Its holder counts from before the proposal, and each other node
 // from when it learns of the reservation. So the holder is the first to consider it expired.
 //
-// A stop without a reservation may cost a majority. JointStop then delays it until the other nodes that stop have committed their acks.
+// A stop without a reservation may cost a majority. Shutdown then hands over to nodes that keep running. If there are too few of them,
+// JointStop delays the stop until the other nodes that stop have committed their acks.
 //
 // # Goroutines
 //
-// Guard.Run is one goroutine on each node with Config.Join. Guard.Reserve and JointStop.Await run on those of their callers.
+// Guard.Run is one goroutine on each node with Config.Join. The other methods run on those of their callers.
 //
 // # Files
 //
 //   - doc.go: this overview
 //   - guard.go: the Guard, and the entries that it ends in the background
 //   - reserve.go: Reserve
+//   - shutdown.go: announcing a shutdown, and handing over before it
 //   - jointstop.go: waiting for the nodes that stop together with this one
 //   - report.go: what the probes and the views show
 //   - problems.go: the problems of a cluster that lacks redundancy

@@ -2,12 +2,13 @@ package disruption
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/diskhealth"
-	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/group"
 	"github.com/boursemq/bourse/replicate/internal/health"
 	"github.com/boursemq/bourse/replicate/internal/members"
 	"github.com/boursemq/bourse/replicate/internal/membership"
@@ -37,6 +38,7 @@ type Env struct {
 	Joins        bool
 	ReplaceAfter time.Duration
 	Timing       timing.Timeouts
+	Logger       *slog.Logger
 
 	Cluster  *clustermap.Map
 	Peers    *peers.Table
@@ -45,12 +47,13 @@ type Env struct {
 	Disk     *diskhealth.Meter
 	Health   *health.Monitor
 	Tables   *members.Tables
+	Groups   *group.Registry
 
-	// Needs returns what the queues ask of each group. It reads all queues.
-	Needs func() []logapi.Need
+	// Features returns the features that the cluster has started.
+	Features func() []engine.Feature
 
-	// Leads reports whether the node leads the metadata group.
-	Leads func() bool
+	// Announce sends a hello to all members now, and wakes the node's own coordinator.
+	Announce func()
 }
 
 // New returns the guard of a node.
@@ -73,6 +76,7 @@ func (g *Guard) Run(ctx context.Context) {
 			g.endOwnStop(ctx, table, self.Stop)
 		}
 		g.endOtherStops(ctx, table)
+		g.recordShutdowns(ctx)
 	}
 }
 
@@ -135,7 +139,7 @@ func (g *Guard) endOtherStops(ctx context.Context, table *membership.Table) {
 			at = time.Now()
 		}
 		g.learned[m.Stop] = at
-		if !g.env.Leads() {
+		if g.env.Groups.Leader(1) != g.env.NodeID {
 			continue
 		}
 		expired := !m.Stop.Waits() && time.Since(at) >= m.Stop.For()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/logapi"
+	"github.com/boursemq/bourse/replicate/internal/health"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
@@ -21,6 +22,7 @@ type problemWatch struct {
 	grace time.Duration // so that a lost ping or an election raises nothing
 
 	since   map[problems.Key]time.Time // of the states that held in the last round
+	excuses health.Excuses
 	needs   []logapi.Need
 	needsAt time.Time
 }
@@ -66,15 +68,16 @@ func (w *problemWatch) findings(now time.Time) map[problems.Key]finding {
 		return all
 	}
 	if now.Sub(w.needsAt) >= needsInterval {
-		w.needs = env.Needs()
+		w.needs = env.Groups.Needs()
 		w.needsAt = now
 	}
 	s := w.g.safetyOf(r, table)
 	add(problems.TooFewNodes, 0, s.TooFewNodes(w.needs), w.grace)
 	add(problems.TooFewGroups, 0, s.TooFewGroups(w.needs), w.grace)
+	excused := w.excuses.Update(env.Health.Census(now).All(), now)
 	for node, text := range s.UnderReplicated(w.needs) {
 		// Members never start at the same moment.
-		if s.Nodes[node].LastContact >= 0 || now.Sub(w.began) >= timing.StartGrace {
+		if !excused[node] && (s.Nodes[node].LastContact >= 0 || now.Sub(w.began) >= timing.StartGrace) {
 			add(problems.UnderReplicated, node, text, w.grace)
 		}
 	}

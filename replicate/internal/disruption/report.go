@@ -65,5 +65,5 @@ func (g *Guard) safetyOf(r logapi.Report, table *membership.Table) safety.Cluste
 
 // duty returns what this node has yet to take over, if it is a newcomer that has caught up.
 func (g *Guard) duty(s safety.Cluster) safety.Duty {
-	return s.Duty(g.env.NodeID, g.env.Needs(), g.env.ReplaceAfter)
+	return s.Duty(g.env.NodeID, g.env.Groups.Needs(), g.env.ReplaceAfter)
 }

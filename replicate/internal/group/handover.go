@@ -1,9 +1,11 @@
 package group
 
 import (
+	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/replicate/internal/handover"
+	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 )
 
@@ -52,10 +54,19 @@ func (l *Log) stepHandover(leads bool, now time.Time) (held bool) {
 
 // handoverDelaysClose reports whether a log that is closing has to wait for another node to take over.
 func (l *Log) handoverDelaysClose(leads bool, now time.Time) bool {
+	if l.env.Cluster.OwnShutdown() != membership.NoShutdown && !slices.ContainsFunc(l.OtherVoters(), l.keepsRunning) {
+		return false
+	}
 	l.mu.Lock()
 	status := l.statusLocked(leads)
 	l.mu.Unlock()
 	return l.handover.DelaysClose(status, now)
+}
+
+// keepsRunning reports whether another member is up, and has not begun to stop.
+func (l *Log) keepsRunning(node uint64) bool {
+	h := l.env.Peers.View(node).AcceptedHello()
+	return h != nil && !h.Progress.Leaving
 }
 
 // TransferTo asks Dragonboat to make a node the leader, without a handover.

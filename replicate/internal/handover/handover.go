@@ -105,10 +105,10 @@ func (h *Handover) Step(s Status, notes []raftentry.Note, now time.Time) (held b
 	}
 	switch wanted, yieldTo := h.wanted.Swap(0), h.yieldTo.Swap(0); {
 	case !s.Begun || !s.HasLeader || !h.until.IsZero():
-	case s.Leads && s.Leaving:
-		h.offer(s, now)
 	case s.Leads && yieldTo != 0:
 		h.callFor(s, raftentry.NoteOffer, yieldTo, now)
+	case s.Leads && s.Leaving:
+		h.offer(s, now)
 	case !s.Leads && !s.Leaving && wanted == s.Term:
 		h.callFor(s, raftentry.NoteRequest, h.self, now)
 	}

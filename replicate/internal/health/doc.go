@@ -10,6 +10,7 @@
 //   - caughtup.go: finding out whether this node has caught up
 //   - memberstates.go: the state of each member at one moment
 //   - problems.go: raising and clearing unreachable, no_majority and at_risk, and the problems that others report
+//   - excuses.go: the members whose absence is no problem yet, since they have stopped in good order
 //   - disk.go: the problems of this node's disk, and whether it is slower than the others
 //   - clocks.go: exchanging the wall clocks of the brokers, and the problem of this node's clock
 //   - definitions.go: comparing the definitions files of the members

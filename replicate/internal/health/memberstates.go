@@ -34,7 +34,10 @@ type Member struct {
 	spare   bool     // it is not one of the voters, or not any more
 	reaches []uint64 // the members with which it exchanges Raft messages
 
+	shutdownRecorded bool // the table says that it has stopped in good order, and has not caught up since
+
 	Drained          bool // for membership.Status
+	Shutdown         membership.Shutdown
 	TableVersion     uint64
 	AnnouncedAddress string
 	Naming           membership.Naming
@@ -76,7 +79,8 @@ func (h *Monitor) Census(now time.Time) census {
 			}
 		}
 		member := memberOf(v, now)
-		member.Demotable = member.Demotable && table != nil
+		// This node may never have heard from a member that is down. A cluster with OnVoters is too new to have a Pebble store.
+		member.Demotable = table != nil && (member.Demotable || table.OnVoters)
 		if c.names[id] != "" {
 			member.Name = c.names.Of(id)
 		}
@@ -98,6 +102,7 @@ func (s *Member) applyTable(table *membership.Table, progress string) {
 	m, _ := table.Member(s.Node)
 	s.Zone = cmp.Or(s.Zone, m.Zone)
 	s.Stage = m.Stage()
+	s.shutdownRecorded = m.Shutdown != membership.NoShutdown
 	s.spare = m.Role != membership.Voter
 	if s.spare {
 		s.Role = engine.RoleSpare
@@ -158,6 +163,7 @@ func memberOf(v peers.View, now time.Time) Member {
 		s.Votes = true
 	}
 	s.Drained = h.Progress.Drained
+	s.Shutdown = h.Progress.Shutdown
 	s.Demotable = h.Transfer.Blocks // a Pebble store takes no blocks, and cannot rename a replica
 	if h.Table != nil {
 		s.TableVersion = h.Table.Version

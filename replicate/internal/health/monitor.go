@@ -123,6 +123,7 @@ func toReport(all []problems.Problem) (reported []peers.ReportedProblem) {
 func (h *Monitor) ownProgress(now time.Time) peers.ProgressReport {
 	r := peers.ProgressReport{Votes: h.env.Running() && h.env.Identity.Votes(), Leaving: h.env.Leaving() || h.env.Stopper.Stopped()}
 	r.CaughtUp = h.CaughtUp(now)
+	r.Shutdown = h.env.Cluster.OwnShutdown()
 	r.Drained = h.env.Drained()
 	r.Changes = h.env.Changes()
 	r.Stored, r.Lag = h.progress.storedAndLag()

@@ -26,8 +26,9 @@ type problemWatch struct {
 	problems *problems.List
 	grace    time.Duration
 
-	own   map[problems.Key]streak
-	heard map[problems.Key]time.Time // since when another member reports it
+	excuses Excuses
+	own     map[problems.Key]streak
+	heard   map[problems.Key]time.Time // since when another member reports it
 }
 
 // streak records for how long a bad state has held without a break.
@@ -62,19 +63,21 @@ func (w *problemWatch) set(key problems.Key, raised bool, text func() string) {
 
 // raiseOwn raises and clears unreachable, no_majority and at_risk. views are those of the other members.
 func (w *problemWatch) raiseOwn(c census, views []peers.View, now time.Time) {
-	found := w.problems.All()
+	found, excused := w.problems.All(), w.excuses.Update(c.members, now)
 	for _, v := range views {
 		key := problems.Key{Kind: problems.Unreachable, Node: v.Node}
+		absent := v.Contact != peers.Up && !excused[v.Node]
 		explained := v.Contact == peers.Refused &&
 			slices.ContainsFunc(found, func(p problems.Problem) bool { return p.Node == v.Node && p.Kind != problems.Unreachable })
-		w.set(key, w.hasLasted(key, v.Contact != peers.Up, now) && !explained, func() string { return c.unreachableText(v) })
+		w.set(key, w.hasLasted(key, absent, now) && !explained, func() string { return c.unreachableText(v) })
 	}
 	key, lacks := problems.Key{Kind: problems.NoMajority, Node: c.self}, c.votingCount() < c.majority()
 	stops := w.hasLasted(key, lacks, now)
 	w.set(key, stops, func() string { return c.noMajority() + ". Publishes and acks at this node wait. " + c.majorityRemedy() })
 	key = problems.Key{Kind: problems.AtRisk, Node: 0}
 	// A cluster of one promises no more than a single process does. A cluster of two looks redundant but is not, so it is always at risk.
-	risks := w.hasLasted(key, c.voterCount() > 1 && c.up() <= c.majority() && !stops, now)
+	orderly := c.voterCount() > 2 && c.count(func(m Member) bool { return !m.spare && m.State != engine.MemberUp && !excused[m.Node] }) == 0
+	risks := w.hasLasted(key, c.voterCount() > 1 && c.up() <= c.majority() && !stops && !orderly, now)
 	crowded := c.crowdedZone()
 	if zoned := w.hasLasted(problems.Key{Kind: problems.AtRisk, Node: c.self}, crowded != "", now); zoned && !risks && !lacks {
 		w.problems.Raise(key.Kind, key.Node, crowded)

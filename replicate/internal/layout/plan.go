@@ -1,6 +1,7 @@
 package layout
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -60,13 +61,38 @@ func (s ClusterState) want(i int, g *Group) int {
 	return max(need.Replicas, min(usual, staying), 1)
 }
 
+// onVoters reports whether only voters may store a group.
+func (s ClusterState) onVoters(g placement.Group) bool {
+	return s.Table.OnVoters && g.Want <= s.Table.Voters && len(g.ShardsOf) == 0
+}
+
+// hosts returns the members as package placement is to see them: those that may not store a group count as leaving.
+func (s ClusterState) hosts(onVoters bool) []placement.Node {
+	nodes := slices.Clone(s.Nodes)
+	for i, n := range nodes {
+		m, _ := s.Table.Member(n.ID)
+		nodes[i].Leaving = n.Leaving || m.Shutdown == membership.HandingOver || onVoters && m.Role == membership.Spare
+	}
+	return nodes
+}
+
 // Next returns the change that founds new groups, and starts and cancels moves. It has no groups if there is nothing to do.
-func (l *Layout) Next(s ClusterState) (c Change, _ error) {
-	view := placement.View{Now: s.Now, Nodes: s.Nodes, Paused: l != nil && l.Paused, Policy: s.Policy}
+func (l *Layout) Next(s ClusterState) (Change, error) {
+	spread, spreadErr := l.next(s, false)
+	confined, err := l.next(s, true)
+	return Change{Groups: append(spread.Groups, confined.Groups...)}, cmp.Or(spreadErr, err)
+}
+
+// next is Next for the groups that only voters may store, or for the others.
+func (l *Layout) next(s ClusterState, onVoters bool) (c Change, _ error) {
+	view := placement.View{Now: s.Now, Nodes: s.hosts(onVoters), Paused: l != nil && l.Paused, Policy: s.Policy}
 	var fresh []placement.Group
 	for i, need := range s.Needs {
 		g, size := l.Group(need.Group), s.Sizes[need.Group]
 		in := placement.Group{ID: need.Group, Want: s.want(i, g), ShardsOf: need.ShardsOf, Quiet: i == 0}
+		if s.onVoters(in) != onVoters {
+			continue
+		}
 		if g == nil {
 			fresh = append(fresh, in)
 			continue
@@ -87,12 +113,15 @@ func (l *Layout) Next(s ClusterState) (c Change, _ error) {
 		}
 		view.Groups = append(view.Groups, in)
 	}
+	if len(fresh)+len(view.Groups) == 0 {
+		return c, nil
+	}
 	founders, err := view.Founders(fresh...)
 	if err != nil {
 		return c, err
 	}
 	for i, nodes := range founders {
-		if nodes != nil {
+		if 2*len(nodes) > fresh[i].Want { // while votes change hands, there may be too few nodes for a majority of its replicas
 			c.Groups = append(c.Groups, s.found(fresh[i].ID, nodes))
 		}
 	}

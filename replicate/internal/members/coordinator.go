@@ -79,7 +79,7 @@ type Planner interface {
 
 // NewCoordinator returns the coordinator of a node.
 func NewCoordinator(env CoordinatorEnv) *Coordinator {
-	timeouts := membership.Timeouts{Absent: max(env.ReplaceAfter, 0), Brief: 20 * env.Timing.Election()}
+	timeouts := membership.Timeouts{Absent: max(env.ReplaceAfter, 0), Brief: 20 * env.Timing.Election(), Return: env.Timing.Return()}
 	timeouts.Steady = 3 * timeouts.Brief
 	if timeouts.Absent > 0 {
 		timeouts.Steady = min(timeouts.Steady, timeouts.Absent)
@@ -136,8 +136,10 @@ func (c *Coordinator) Run(ctx context.Context) {
 }
 
 // coordinates reports whether this node is the coordinator. A node that is being demoted is not: it would not see its own replicas removed.
+// One that is giving up its leaderships is only during Broker.Shutdown, since all voters may be waiting to hand over.
 func (c *Coordinator) coordinates() bool {
-	if !c.env.Groups.IsShared() || c.env.Groups.Leader(1) != c.env.NodeID || c.env.Groups.IsLeaving() {
+	closing := c.env.Groups.IsLeaving() && c.env.Cluster.OwnShutdown() == membership.NoShutdown
+	if !c.env.Groups.IsShared() || c.env.Groups.Leader(1) != c.env.NodeID || closing {
 		return false
 	}
 	_, demoting := c.env.Cluster.DemotedReplicaID()
@@ -159,6 +161,10 @@ func (c *Coordinator) reconcile(ctx context.Context, seen membership.Statuses) (
 	}
 	if applied := first.Replica().MemberTable(); table.Version > 1 && (applied == nil || applied.Version < table.Version) {
 		return true // until the replica has applied this table, it may not know all groups
+	}
+	if next := table.NextByShutdown(seen); next != table {
+		c.env.Tables.propose(ctx, next)
+		return true
 	}
 	if next := table.NextByName(seen, c.env.Timing.Lease()); next != table {
 		c.env.Tables.propose(ctx, next)

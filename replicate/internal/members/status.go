@@ -26,7 +26,7 @@ func (c *Coordinator) Statuses() membership.Statuses {
 		s := membership.Status{
 			Up: m.Votes && !lost, CaughtUp: m.State == engine.MemberUp, Drained: m.Drained, Address: m.AnnouncedAddress, Expect: m.Expect,
 			Zone: m.Zone, Naming: m.Naming, Reached: all.IsReached(m.Node),
-			Stopping: m.State == engine.MemberLeaving, Demotable: m.Demotable, Version: m.TableVersion,
+			Stopping: m.State == engine.MemberLeaving, Shutdown: m.Shutdown, Demotable: m.Demotable, Version: m.TableVersion,
 		}
 		if since, up := c.upSince[m.Node]; !s.CaughtUp {
 			delete(c.upSince, m.Node)
@@ -58,9 +58,11 @@ func (c *Coordinator) countHolds(seen membership.Statuses) {
 	if !c.env.Cluster.Placed() || !slices.ContainsFunc(table.Members, removable) {
 		return
 	}
-	for node, holds := range c.env.Cluster.Layout().Holds(table, c.env.Groups.Needs(), func(node uint64) bool { return seen[node].Up }) {
+	current := c.env.Cluster.Layout()
+	for node, holds := range current.Holds(table, c.env.Groups.Needs(), func(node uint64) bool { return seen[node].Up }) {
 		if s, ok := seen[node]; ok {
 			s.Holds = holds
+			s.Holding.MovesPaused = current.Paused
 			if m, _ := table.Member(node); m.Leaving {
 				s.Holding = c.describeHolds(table, node, seen)
 			}

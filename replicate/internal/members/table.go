@@ -28,6 +28,8 @@ import (
 type Tables struct {
 	env TablesEnv
 	mu  sync.Mutex // held while the table changes; taken before the locks of the transport and of the identity tracker
+
+	stopped []uint64 // datadir.Members.Stopped; guarded by mu
 }
 
 // TablesEnv is what Tables needs from its node.
@@ -46,12 +48,29 @@ type TablesEnv struct {
 	Host      *rafthost.Host
 	Groups    *group.Registry
 
+	Stopped []uint64 // datadir.Members.Stopped, as the node has found it
+
 	// Proposing is called before a table is proposed. It is for tests, and may be nil.
 	Proposing func(*membership.Table)
 }
 
 // NewTables returns the keeper of the table in env.Cluster.
-func NewTables(env TablesEnv) *Tables { return &Tables{env: env} }
+func NewTables(env TablesEnv) *Tables { return &Tables{env: env, stopped: env.Stopped} }
+
+// Stopped returns datadir.Members.Stopped. The caller must not change the slice.
+func (t *Tables) Stopped() []uint64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.stopped
+}
+
+// SetStopped stores datadir.Members.Stopped beside the current table. If that fails, the cluster only waits longer for those members.
+func (t *Tables) SetStopped(nodes []uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.stopped = nodes
+	_ = datadir.Members{Node: t.env.NodeID, Table: t.env.Cluster.Table(), Stopped: nodes}.Write(t.env.Dir)
+}
 
 // Adopt takes over a table if it is a newer one of this node's cluster. table may be nil. The node follows the table even if it cannot
 // store it.
@@ -81,7 +100,7 @@ func (t *Tables) setTable(table *membership.Table, anyway bool) (err error) {
 		return nil
 	}
 	t.env.Transport.ChangeMembers(func(relink func()) {
-		err = datadir.Members{Node: t.env.NodeID, Table: table}.Write(t.env.Dir)
+		err = datadir.Members{Node: t.env.NodeID, Table: table, Stopped: t.stopped}.Write(t.env.Dir)
 		changed = err == nil || anyway
 		if changed {
 			t.env.Identity.ChangeMembers(func() {

@@ -14,6 +14,7 @@
 //  5. No step leaves a group with fewer running voters than a majority.
 //  6. A replica is removed only on evidence in the table, never because the table lacks it. So an outdated table does no harm.
 //  7. A Config.Name passes to an empty node only after its holder has been unreachable for a lease. A member with data replaces nobody.
+//  8. A member that has stopped in good order is waited for only briefly. It is removed, like any other, only when it stores nothing.
 //
 // # Files
 //
@@ -26,6 +27,7 @@
 //   - names.go: what nodes are called, and which member takes the place of which
 //   - newcomers.go: which members are new
 //   - stops.go: requests and reservations to stop
+//   - shutdown.go: members that stop in good order, and who takes their votes
 //   - namesakes.go: admitting and replacing members by their names
 //   - restoration.go: which of two clusters with the same jobs goes on
 //   - forming.go: how empty nodes agree on the first table

@@ -12,6 +12,7 @@ type Proposal struct {
 	Nodes    map[uint64]string // the addresses of all nodes that must promise, including the proposer
 	Expect   int
 	Replicas int               `json:",omitempty"` // Table.Replicas
+	OnVoters bool              `json:",omitempty"` // Table.OnVoters
 	Zones    map[uint64]string `json:",omitempty"` // of Nodes; only with Replicas
 	Namings  map[uint64]Naming `json:",omitempty"` // of Nodes
 }
@@ -25,6 +26,7 @@ type Seeker struct {
 
 	// Replicas is the Table.Replicas that the node asks for. The new cluster is placed only if all its seekers set it.
 	Replicas int    `json:",omitempty"`
+	OnVoters bool   `json:",omitempty"` // likewise
 	Zone     string `json:",omitempty"`
 	Naming
 
@@ -78,11 +80,12 @@ func (s Seeker) Form(others []Seeker, complete bool, random func() uint64) (prom
 	return nil, nil
 }
 
-// place sets Replicas and Zones if all seekers ask for a placed cluster.
+// place sets Replicas, OnVoters and Zones if all seekers ask for a placed cluster.
 func (p *Proposal) place(all []Seeker) {
 	if slices.ContainsFunc(all, func(s Seeker) bool { return s.Replicas == 0 }) {
 		return
 	}
+	p.OnVoters = !slices.ContainsFunc(all, func(s Seeker) bool { return !s.OnVoters })
 	p.Zones = map[uint64]string{}
 	for _, s := range all {
 		p.Replicas = max(p.Replicas, s.Replicas)
@@ -115,6 +118,7 @@ func (p *Proposal) table() *Table {
 	}
 	t := First(p.Cluster, names, p.Nodes, p.Expect)
 	t.Replicas = p.Replicas
+	t.OnVoters = p.OnVoters
 	for i := range t.Members {
 		t.Members[i].Zone = p.Zones[t.Members[i].Node]
 		t.Members[i].Naming = p.Namings[t.Members[i].Node]

@@ -21,9 +21,10 @@ type Status struct {
 	Holds    int           // in a placed cluster, the groups that it stores; they must move before it is removed
 	Naming                 // as it last announced it
 
-	Holding   Holding       // set if it is leaving
+	Holding   Holding       // set if it is leaving; MovesPaused also if it is down
 	UpFor     time.Duration // for how long it has been up and caught up without a break
 	Stopping  bool          // it is shutting down
+	Shutdown  Shutdown      // as it last announced it
 	Demotable bool          // the node's log store can rename a replica
 	Version   uint64        // of the table that it last announced
 }
@@ -35,6 +36,7 @@ type Statuses map[uint64]Status
 type Timeouts struct {
 	Absent time.Duration // until the member is replaced; 0 means for ever
 	Brief  time.Duration // applies instead if the member holds up a change, or a new node has its address
+	Return time.Duration // applies instead if the member has stopped in good order
 	Steady time.Duration // how long a spare must have been up to take over a vote for the sake of its zone
 }
 
@@ -90,7 +92,7 @@ func (t *Table) proceed(m Member, seen Statuses, unsettled bool, timeouts Timeou
 		return t
 	case !unsettled:
 		m.Role = Voter
-	case s.DownFor >= timeouts.Brief && s.Demotable:
+	case s.Demotable && (s.DownFor >= timeouts.Brief || !s.Up && m.Shutdown != NoShutdown):
 		return t.demote(m)
 	case s.Holds > 0:
 		return t
@@ -140,6 +142,9 @@ func (t *Table) begin(seen Statuses, timeouts Timeouts) *Table {
 		if s := seen[m.Node]; !s.Up && s.Holds == 0 && (m.Leaving || t.timedOut(m, needed, seen, timeouts)) && t.unsafe(m, seen) == "" {
 			return t.beginRemoval(m)
 		}
+	}
+	if next := t.vacate(len(ready), seen, timeouts); next != t {
+		return next
 	}
 	if staying < t.Voters && len(ready) > 0 {
 		if next := t.freeVote(seen); next != t {
@@ -198,18 +203,20 @@ func (t *Table) freeVote(seen Statuses) *Table {
 // replace are then those of members that are down and cannot be demoted, so it is better to wait for their removal.
 func (t *Table) onlyRaisesMajority(seen Statuses) bool {
 	voters := t.nodes(func(m Member) bool { return m.Role == Voter })
-	runningLeavers := t.nodes(func(m Member) bool { return m.Role == Voter && m.Leaving && seen[m.Node].Up })
+	runningLeavers := t.nodes(func(m Member) bool { return m.Role == Voter && m.yields() && seen[m.Node].Up })
 	return len(voters) >= t.Voters && len(voters)%2 == 1 && len(runningLeavers) == 0
 }
 
 // timedOut reports whether the cluster stops waiting for a member. needed says that no spare can take its place.
 func (t *Table) timedOut(m Member, needed bool, seen Statuses, timeouts Timeouts) bool {
-	return timeouts.Absent > 0 && !needed && seen[m.Node].DownFor >= timeouts.Absent || t.Succeeded(m, seen, timeouts)
+	s := seen[m.Node]
+	absent := timeouts.Absent > 0 && s.DownFor >= timeouts.Absent || m.staysAway(s, timeouts)
+	return absent && !needed || t.succeeded(m, seen, timeouts)
 }
 
-// Succeeded reports whether a member is down, and an empty node has joined at its address and caught up. The member's directory is then
+// succeeded reports whether a member is down, and an empty node has joined at its address and caught up. The member's directory is then
 // probably lost. NextByName deals with members that have a Config.Name.
-func (t *Table) Succeeded(m Member, seen Statuses, timeouts Timeouts) bool {
+func (t *Table) succeeded(m Member, seen Statuses, timeouts Timeouts) bool {
 	return timeouts.Absent > 0 && seen[m.Node].DownFor >= timeouts.Brief && slices.ContainsFunc(t.Members, func(o Member) bool {
 		return !o.Named && o.IsSuccessor(m) && seen[o.Node].Up && seen[o.Node].CaughtUp
 	})

@@ -20,6 +20,7 @@ type Restoration struct {
 	ID       string `json:",omitempty"` // Config.RestoreID
 	At       int64  // when the cluster began to serve, in milliseconds since 1970
 	Replicas int    `json:",omitempty"` // the Table.Replicas that it is to get
+	OnVoters bool   `json:",omitempty"` // likewise
 }
 
 // Standing is what a node with data tells the nodes of other clusters.
@@ -134,10 +135,11 @@ func find(met []Neighbor, cluster uint64) Neighbor {
 
 // placedAsRestored returns the next version of a table whose cluster has yet to get the replicas that its restoration asks for, or t.
 func (t *Table) placedAsRestored() *Table {
-	if t.Replicas != 0 {
+	if t.Replicas != 0 || t.Restored.Replicas == 0 {
 		return t
 	}
 	if next, err := t.WithReplicas(t.Restored.Replicas); err == nil { // after ErrChanging a later call succeeds
+		next.OnVoters = t.Restored.OnVoters
 		return next
 	}
 	return t

@@ -59,6 +59,8 @@ type Member struct {
 
 	Newcomer bool `json:",omitempty"` // it has not been ready in this generation, since it may be due to take a vote or replicas
 	Stop     Stop `json:",omitzero"`
+
+	Shutdown Shutdown `json:",omitempty"`
 }
 
 // Replica returns the id of the member's replicas. A founder that rejoined while the members were still fixed also has replicas with other
@@ -84,12 +86,16 @@ func (m Member) changing() bool {
 	return m.Role == Promoting || (m.Role == Removing || m.Demoting) && !m.Paused
 }
 
-func (m Member) stays() bool { return m.Role == Voter && !m.Leaving }
+// yields reports whether others are to take the member's vote and replicas.
+func (m Member) yields() bool { return m.Leaving || m.Shutdown == HandingOver }
+
+func (m Member) stays() bool { return m.Role == Voter && !m.yields() }
 
 // Gone is a former member.
 type Gone struct {
 	Node     uint64
 	Replaced bool   `json:",omitempty"`
+	Stopped  bool   `json:",omitempty"` // it had stopped in good order
 	NodeName string `json:",omitempty"`
 }
 
@@ -108,6 +114,9 @@ type Table struct {
 	// group.
 	Replicas  int    `json:",omitempty"`
 	Converted uint64 `json:",omitempty"` // the version that first had Replicas; 0 if the cluster was formed with it
+
+	// OnVoters says that spares store only the groups that have shards, or more replicas than there are voters. It needs Replicas.
+	OnVoters bool `json:",omitempty"`
 
 	Restored Restoration `json:",omitzero"`
 }
@@ -218,7 +227,8 @@ func (t *Table) with(m Member) *Table {
 func (t *Table) without(m Member) *Table {
 	next := t.next()
 	next.Members = slices.DeleteFunc(next.Members, func(o Member) bool { return o.Node == m.Node })
-	next.Gone = append(next.Gone[max(0, len(next.Gone)+1-goneKept):], Gone{Node: m.Node, Replaced: m.Replaced, NodeName: m.NodeName})
+	gone := Gone{Node: m.Node, Replaced: m.Replaced, Stopped: m.Shutdown != NoShutdown, NodeName: m.NodeName}
+	next.Gone = append(next.Gone[max(0, len(next.Gone)+1-goneKept):], gone)
 	return next
 }
 
@@ -275,14 +285,15 @@ func (t *Table) WithVoters(voters int) *Table {
 	return next
 }
 
-// WithReplicas sets Replicas. Setting it for the first time requires the same voters in all Raft groups, so that fails with ErrChanging
-// while a member is being promoted, demoted or removed.
+// WithReplicas sets Replicas, and lets the queues spread over all members. Setting it for the first time requires the same voters in all
+// Raft groups, so that fails with ErrChanging while a member is being promoted, demoted or removed.
 func (t *Table) WithReplicas(replicas int) (*Table, error) {
-	if replicas == t.Replicas {
+	if replicas == t.Replicas && !t.OnVoters {
 		return t, nil
 	}
 	next := t.next()
 	next.Replicas = replicas
+	next.OnVoters = false
 	if t.Replicas != 0 {
 		return next, nil
 	}

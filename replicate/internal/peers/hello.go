@@ -138,15 +138,16 @@ type Landmark struct {
 
 // ProgressReport is the section of a hello that says how far a node has caught up, and what problems it has found.
 type ProgressReport struct {
-	Votes    bool              `json:",omitempty"`
-	CaughtUp bool              `json:",omitempty"` // in all groups
-	Leaving  bool              `json:",omitempty"`
-	Drained  bool              `json:",omitempty"` // it is being removed, and its broker has shut down
-	Changes  map[uint64]string `json:",omitempty"` // from the leader of the metadata group: engine.MemberStats.Change, by member
-	Stored   uint64            `json:",omitempty"` // the sum of the last indexes of the groups that all members have
-	Lag      uint64            `json:",omitempty"` // see engine.MemberStats
-	Reaches  []uint64          `json:",omitempty"` // the members with which it exchanges Raft messages
-	Problems []ReportedProblem `json:",omitempty"`
+	Votes    bool                `json:",omitempty"`
+	CaughtUp bool                `json:",omitempty"` // in all groups
+	Leaving  bool                `json:",omitempty"`
+	Shutdown membership.Shutdown `json:",omitempty"`
+	Drained  bool                `json:",omitempty"` // it is being removed, and its broker has shut down
+	Changes  map[uint64]string   `json:",omitempty"` // from the leader of the metadata group: engine.MemberStats.Change, by member
+	Stored   uint64              `json:",omitempty"` // the sum of the last indexes of the groups that all members have
+	Lag      uint64              `json:",omitempty"` // see engine.MemberStats
+	Reaches  []uint64            `json:",omitempty"` // the members with which it exchanges Raft messages
+	Problems []ReportedProblem   `json:",omitempty"`
 
 	Definitions string `json:",omitempty"` // see Node.SetDefinitions
 

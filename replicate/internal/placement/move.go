@@ -17,7 +17,7 @@ type Reason string
 // The reasons.
 const (
 	Rebuild Reason = "rebuild" // From has been away for Policy.RebuildAfter, or is no member
-	Drain   Reason = "drain"   // From is leaving
+	Drain   Reason = "drain"   // From is leaving, or may no longer store the group
 	Raise   Reason = "raise"   // the group has fewer replicas than it wants
 	Reduce  Reason = "reduce"  // it has more
 	Zones   Reason = "zones"   // the zone of To has fewer of its replicas
@@ -45,7 +45,7 @@ func (m Move) why(name func(node uint64) string) string {
 	case Rebuild:
 		return fmt.Sprintf("node %s has been away for too long", name(m.From))
 	case Drain:
-		return fmt.Sprintf("node %s is leaving", name(m.From))
+		return fmt.Sprintf("node %s is leaving or no longer votes", name(m.From))
 	case Raise:
 		return "its queues ask for more replicas"
 	case Reduce:

@@ -274,7 +274,7 @@ func TestInvalidViews(t *testing.T) {
 
 func TestMoveText(t *testing.T) {
 	for m, want := range map[Move]string{
-		{7, 1, 2, Drain}:   "group 7: move a replica from node 1 to node 2, because node 1 is leaving",
+		{7, 1, 2, Drain}:   "group 7: move a replica from node 1 to node 2, because node 1 is leaving or no longer votes",
 		{7, 0, 2, Raise}:   "group 7: add a replica on node 2, because its queues ask for more replicas",
 		{7, 1, 0, "later"}: `group 7: remove the replica on node 1, because of "later"`,
 	} {

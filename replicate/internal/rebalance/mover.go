@@ -44,7 +44,8 @@ func (m *mover) takeStep(ctx context.Context, g *layout.Group) {
 	try, cancel := context.WithTimeout(ctx, 2*m.env.Timing.Request())
 	defer cancel()
 	defer context.AfterFunc(m.log.TermContext(), cancel)() // a request that went to an earlier leader is never answered
-	staysUp := func(node uint64) bool { return m.env.Cluster.MayBeUp(node) && !table.HoldsStop(node) }
+	mayStop := func(node uint64) bool { return table.HoldsStop(node) || table.ShutdownOf(node) == membership.Stopped }
+	staysUp := func(node uint64) bool { return m.env.Cluster.MayBeUp(node) && !mayStop(node) }
 	for more := true; more; {
 		actual, err := m.env.Host.NodeHost().SyncGetShardMembership(try, m.log.ID())
 		if err != nil {
@@ -65,7 +66,7 @@ func (m *mover) takeStep(ctx context.Context, g *layout.Group) {
 				m.doneAt.Store(&versions{g.Version, table.Version})
 				return
 			}
-		case step.Action == membership.Promote && table.HoldsStop(step.Node): // the planner is about to cancel the move
+		case step.Action == membership.Promote && mayStop(step.Node): // the planner is about to cancel the move
 			more = false
 		case step.Action == membership.Remove && step.Node == m.env.NodeID:
 			m.yield(g.Occupied())
@@ -89,11 +90,11 @@ func (m *mover) takeStep(ctx context.Context, g *layout.Group) {
 }
 
 // yield transfers the leadership to another of the voters, because removing a leader would cost an election. It tries the last voter first.
-// It returns false if no other voter is up.
+// It returns false if no other voter is up and keeps running.
 func (m *mover) yield(voters []layout.Slot) bool {
-	now := time.Now()
+	now, table := time.Now(), m.env.Cluster.Table()
 	others := slices.DeleteFunc(slices.Clone(voters), func(s layout.Slot) bool {
-		return s.Node == m.env.NodeID || !m.env.Cluster.MayBeUp(s.Node)
+		return s.Node == m.env.NodeID || !m.env.Cluster.MayBeUp(s.Node) || table.ShutdownOf(s.Node) != membership.NoShutdown
 	})
 	if slices.ContainsFunc(others, m.hasLease) { // a leader without one would commit nothing
 		others = slices.DeleteFunc(others, func(s layout.Slot) bool { return !m.hasLease(s) })

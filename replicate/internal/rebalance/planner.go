@@ -86,8 +86,9 @@ func (p *Planner) Plan(ctx context.Context, table *membership.Table, seen member
 		}
 		node := placement.Node{ID: m.Node, Zone: cmp.Or(standing.Zone, m.Zone), FreeBytes: standing.Headroom, Leaving: m.Leaving}
 		switch status := seen[m.Node]; {
-		case table.Succeeded(m, seen, timeouts):
+		case table.IsSuperseded(m, seen, timeouts):
 			node.AwaySince = now.Add(-s.Policy.RebuildAfter)
+		case status.Up && m.Shutdown == membership.HandingOver:
 		case !status.Up || standing.State == engine.MemberLeaving:
 			node.AwaySince = now.Add(-status.DownFor)
 		case table.HoldsStop(m.Node) && !m.Leaving: // one that is leaving gets no replica anyway, and must be able to give its own away

@@ -134,6 +134,7 @@ func (r *Reconciler) needsReconcile(l *group.Log) bool {
 // reconcile takes the next step of a log towards the layout. The caller holds the lock of TryLockReplica.
 func (r *Reconciler) reconcile(ctx context.Context, l *group.Log) {
 	closing := l.IsClosing()
+	stopping := r.env.Cluster.OwnShutdown() != membership.NoShutdown
 	g := r.env.Cluster.GroupLayout(l.ID())
 	var err error
 	switch has, wanted := l.ReplicaID(), r.WantedReplica(g); {
@@ -142,6 +143,9 @@ func (r *Reconciler) reconcile(ctx context.Context, l *group.Log) {
 		r.env.Rescue(ctx, g)
 	case has != wanted && has != 0 && g.Fences(r.env.NodeID, has):
 		err = r.env.Supersede(ctx, l, g, wanted)
+	case has != wanted && has != 0 && stopping: // the node that has taken over may be the next to go, so the next start deletes the data
+		err = l.StopReplica(ctx)
+	case has != wanted && stopping && r.env.Groups.StoredReplicaID(l.ID()) != 0: // a directory has one replica of a group
 	case has != wanted && has != 0:
 		err = l.DeleteReplica(ctx, has)
 	case has != wanted:

@@ -12,6 +12,7 @@
 //  5. A group with one replica, and one that has no majority anyway, keeps no node from stopping, since waiting would not help it. But
 //     the survivor of a revival waits, and so does the only replica of a group while it is copied to a second node.
 //  6. The last relay between two members whose link is broken does not stop, since their queues would stall.
+//  7. A node that shuts down although a majority depends on it hands over first, if the members that remain can form that majority.
 //
 // # Files
 //
@@ -19,6 +20,7 @@
 //   - cluster.go: the input
 //   - duty.go: what a newcomer has to take over before it is ready
 //   - stop.go: whether a node may stop
+//   - handover.go: what a node has to hand over before it stops
 //   - relay.go: whether two members need a node as their relay
 //   - redundancy.go: the problems of queues that have fewer replicas than they want
 package safety

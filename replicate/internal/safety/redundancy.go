@@ -90,7 +90,7 @@ func (c Cluster) TooFewNodes(needs []logapi.Need) string {
 // TooFewGroups describes queues that could use more nodes if they did not share their Raft groups, or returns "". One spare node is no
 // such case: it replaces a node that fails.
 func (c Cluster) TooFewGroups(needs []logapi.Need) string {
-	if c.Layout == nil {
+	if c.Layout == nil || c.Table.OnVoters {
 		return ""
 	}
 	var queues, groups, replicas int

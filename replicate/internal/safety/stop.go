@@ -89,7 +89,7 @@ func (c Cluster) lostMajority(g *layout.Group, node uint64, up func(uint64) bool
 	if isBeingCopied(g, node) {
 		return []uint64{node}
 	}
-	if len(g.Slots) == 1 || !g.HasMajority(c.Table, func(other uint64) bool { return c.Nodes[other].MayBeUp }) {
+	if len(g.Slots) == 1 || !g.HasMajority(c.Table, c.mayBeUp) {
 		return nil
 	}
 	stages := [][]layout.Slot{g.Slots}

@@ -39,6 +39,9 @@ type Seams struct {
 	// Suspended returns the total time for which the machine was suspended.
 	Suspended func() time.Duration
 
+	// Spread makes a new cluster spread its queues over all nodes. bourse-node sets it, since its nodes exist to store queues.
+	Spread bool
+
 	Raft
 	Behaviour
 	Hooks

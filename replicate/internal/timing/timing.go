@@ -31,6 +31,9 @@ func (t Timeouts) Transfer() time.Duration { return t.Election() + 2*t.RTT }
 // Lease returns how long a node may be unreachable before the other nodes requeue its unacked deliveries.
 func (t Timeouts) Lease() time.Duration { return max(MinLease, 20*t.Election()) }
 
+// Return returns how long the cluster waits for a member that has stopped in good order, before it drops or replaces that member.
+func (t Timeouts) Return() time.Duration { return 2 * t.Lease() }
+
 // Forming returns how long a majority of empty nodes waits for the other members before it forms a cluster.
 func (t Timeouts) Forming() time.Duration { return 10 * t.Election() }
 

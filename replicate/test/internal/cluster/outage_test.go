@@ -5,6 +5,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
@@ -69,7 +71,9 @@ func (o *outage) next() *bourse.Delivery {
 
 func (o *outage) stopPeers() {
 	for _, in := range o.all[1:] {
-		o.ok(in.broker.Shutdown(o.ctx))
+		if err := in.broker.Shutdown(o.ctx); !errors.Is(err, replicate.ErrStillMember) { // with moves paused, no node can hand over
+			o.ok(err)
+		}
 	}
 }
 

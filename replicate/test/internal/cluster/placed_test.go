@@ -558,6 +558,7 @@ func TestTheLargestClusterFitsRecordAndHello(t *testing.T) {
 		address := fmt.Sprintf("instance-%d.application.namespace.svc.cluster.local:7000", i)
 		h.Members[id] = address
 		member := membership.Member{Node: id, Name: membership.NameOf(id), Address: address, Zone: "eu-west-1a"}
+		member.Shutdown = membership.Stopped
 		table.Members = append(table.Members, member)
 		marks := identity.Marks{Told: counters(members[:replicate.MaxMembers+1]), Served: 18e11 + random.Uint64N(1e5), Partial: true}
 		record.Peers[id] = identity.Peer{Dir: random.Uint64(), Start: random.Uint64(), Marks: marks}

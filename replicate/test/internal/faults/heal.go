@@ -49,6 +49,9 @@ type episode struct {
 	ends       int  // of processes
 	poisonings int
 	undoable   time.Time // a power cut may undo the deliveries from then on; zero if there is none
+
+	shutDown time.Time // the first Shutdown of a node beside spares, after which votes may move; zero if there was none
+	late     []*member // they were started so long after that, that the cluster may have gone on without them
 }
 
 // fate is the expected effect of a fault on the jobs of a member. If a member has no fate, only the general checks of messages apply.
@@ -231,10 +234,10 @@ func (r *run) checkDataKept() {
 	e := &r.current
 	for _, m := range r.brokers() {
 		before := e.statuses[m]
-		if before == nil || e.outlasted || e.destroys && slices.Contains(e.victims, m) {
+		if before == nil || e.outlasted || slices.Contains(e.late, m) || e.destroys && slices.Contains(e.victims, m) {
 			continue
 		}
-		if now := r.status(m); now.Node != before.Node || now.Inside.Replica != before.Inside.Replica {
+		if now := r.status(m); now.Node != before.Node || now.Inside.Replica != before.Inside.Replica && e.shutDown.IsZero() {
 			r.failf("%v has given up good data after the fault %q", m, e.name)
 		}
 	}

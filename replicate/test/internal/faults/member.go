@@ -3,6 +3,7 @@
 package faults
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"slices"
@@ -102,6 +103,9 @@ func (r *run) burst(members ...*member) {
 }
 
 func (r *run) start(m *member) {
+	if e := &r.current; !e.shutDown.IsZero() && time.Since(e.shutDown) >= returnAfterShutdown {
+		e.late = append(e.late, m)
+	}
 	r.numbering.process++
 	args := m.args
 	args.Process = r.numbering.process
@@ -151,9 +155,7 @@ func (r *run) stop(members ...*member) {
 	method := pick(r, app.Close, app.Shutdown, app.ServersFirst)
 	whole := len(members) == 1 && len(r.running()) == len(r.members) && !r.has(placed)
 	for _, m := range members {
-		r.sayf("stop %v by %s", m, method)
-		m.down = true
-		m.process.Send(app.Order{Verb: app.Stop, Method: method})
+		r.sendStop(m, method)
 	}
 	for _, m := range members {
 		r.until(fmt.Sprint(m, " has shut down"), settleLimit, func() bool { return !m.alive() })
@@ -162,6 +164,19 @@ func (r *run) stop(members ...*member) {
 			r.judgeExit(m, exit)
 		}
 	}
+}
+
+// returnAfterShutdown is a little less than a cluster waits for a member that has called Shutdown, since a start takes time too.
+const returnAfterShutdown = 2*lease - lease/4
+
+// sendStop tells a member to stop. Beside spares, a node that calls Shutdown may hand over, and is replaced unless it is soon back.
+func (r *run) sendStop(m *member, method app.StopMethod) {
+	r.sayf("stop %v by %s", m, method)
+	m.down = true
+	if method != app.Close && m.volume != nil && r.has(joined) && len(r.brokers())+len(r.leaving) > r.voters {
+		r.current.shutDown = cmp.Or(r.current.shutDown, time.Now())
+	}
+	m.process.Send(app.Order{Verb: app.Stop, Method: method})
 }
 
 // supervise restarts the processes that have ended for a good reason. Any other end fails the run, and so does a Wrong event.
@@ -183,7 +198,7 @@ func (r *run) judgeExit(m *member, exit app.Exit) (restart bool) {
 	switch {
 	case exit.Reason == app.Removed && slices.Contains(r.leaving, m):
 		return false
-	case exit.Reason == app.Replaced && r.current.outlasted:
+	case exit.Reason == app.Replaced && (r.current.outlasted || slices.Contains(r.current.late, m)):
 	case exit.Reason == app.BadData && m.mayEnd:
 		m.mayEnd = false
 		if !m.process.args.NoOnFailure {

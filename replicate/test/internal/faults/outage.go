@@ -156,10 +156,7 @@ func (r *run) stopInTurn(nodes []*member, longestGap time.Duration) {
 		for allEnded(); time.Now().Before(next); allEnded() {
 			r.wait(min(time.Until(next), pollInterval))
 		}
-		method := pick(r, app.Close, app.Shutdown, app.ServersFirst)
-		r.sayf("stop %v by %s", m, method)
-		m.down = true
-		m.process.Send(app.Order{Verb: app.Stop, Method: method})
+		r.sendStop(m, pick(r, app.Close, app.Shutdown, app.ServersFirst))
 		stopping = append(stopping, m)
 	}
 	r.until("the nodes have shut down", shutdownLimit, allEnded)
