@@ -15,6 +15,8 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
+	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
@@ -29,33 +31,34 @@ const maxObjectBytes = 1<<30 + 16<<20
 //
 // The URL is s3://BUCKET or s3://BUCKET/PREFIX. It may have these parameters, as in s3://jobs/mail?endpoint=http://127.0.0.1:8333:
 //
-//   - endpoint: the address of a store other than Amazon S3. The default is AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL.
-//   - region: the default is the region in the name of an Amazon endpoint, AWS_REGION, AWS_DEFAULT_REGION, or us-east-1.
+//   - endpoint: the address of a store other than Amazon S3. The default is AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, or the profile's.
+//   - region: the default is the region in the name of an Amazon endpoint, AWS_REGION, AWS_DEFAULT_REGION, the profile's, or us-east-1.
 //   - style: virtual puts the bucket into the host name, and path into the path. Most stores other than Amazon's default to path.
 //
 // A newline after the URL is ignored. A prefix may have letters, digits and /_.=+-. Any other character needs percent-encoding, as in
 // s3://jobs/old%20mail, since a stray space or quote would name another backup.
 //
-// The credentials come from the first of these sources that is configured. If that fails, no other is tried.
+// The credentials are those that config.LoadDefaultConfig of the AWS SDK for Go finds, in the first of these sources that is configured:
 //
 //  1. AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, with AWS_SESSION_TOKEN
-//  2. the profile that AWS_PROFILE names
-//  3. the role of a pod or container: AWS_WEB_IDENTITY_TOKEN_FILE, or AWS_CONTAINER_CREDENTIALS_RELATIVE_URI or _FULL_URI
-//  4. the default profile, if AWS_SHARED_CREDENTIALS_FILE is set, ~/.aws/credentials exists, or ~/.aws/config gives it credentials
-//  5. the role of the EC2 instance, but only for an endpoint of Amazon, and unless AWS_EC2_METADATA_DISABLED is true
+//  2. the role of a pod: AWS_WEB_IDENTITY_TOKEN_FILE
+//  3. the profile that AWS_PROFILE names, or the default one: keys, SSO, `aws login`, credential_process, or role_arn without MFA
+//  4. the role of a container: AWS_CONTAINER_CREDENTIALS_RELATIVE_URI or _FULL_URI
+//  5. the role of the EC2 instance. Unlike the SDK, Open never asks for it unless the endpoint is Amazon S3's.
 //
-// A profile may have keys, SSO, credential_process, or role_arn without MFA. Its region and endpoint_url are not read.
-// AWS_ENDPOINT_URL_STS replaces the address of STS, and AWS_USE_DUALSTACK_ENDPOINT selects Amazon's endpoints with IPv6.
+// AWS_ENDPOINT_URL_STS, AWS_ENDPOINT_URL or the profile can replace the address of STS. AWS_USE_DUALSTACK_ENDPOINT selects Amazon's
+// endpoints with IPv6.
 //
-// Roles are renewed before they expire. While a renewal fails, the old keys serve as long as they are valid. A profile's keys are read
-// again for each request. Open refuses a URL with credentials, and no error contains any.
+// Keys are renewed in the background before they expire. While a renewal hangs or fails, the old keys serve as long as they are valid. The
+// keys in a profile are read again once a second. Open refuses a URL with credentials, and no error contains any.
 //
 // A failed request is not repeated, since the broker retries. It fails if its connection is silent for 30 seconds. A denial matches
 // fs.ErrPermission. Neither a denial nor a missing bucket matches fs.ErrNotExist.
 //
 // On a store that always answers 501 to If-None-Match, such as Backblaze B2, Create overwrites an object. A broker then refuses Wait.
 func Open(url string) (bourse.Bucket, error) {
-	b, err := open(url, newTransport((&net.Dialer{Timeout: dialTimeout}).DialContext))
+	transport := newTransport((&net.Dialer{Timeout: dialTimeout}).DialContext)
+	b, err := open(url, transport, awshttp.NewBuildableClient().WithTimeout(silenceTimeout))
 	if err != nil {
 		return nil, fmt.Errorf("s3bucket: %w", err)
 	}
@@ -69,18 +72,20 @@ type bucket struct {
 	conditions conditions
 }
 
-func open(url string, transport http.RoundTripper) (*bucket, error) {
+// open reaches the store through transport, and the services that issue credentials through issuers.
+func open(url string, transport http.RoundTripper, issuers aws.HTTPClient) (*bucket, error) {
 	l, err := locate(url)
 	if err != nil {
 		return nil, err
 	}
-	source, err := chooseSource(l)
+	source, err := newSource(func() (provider, error) { return chooseProvider(l, issuers) })
 	if err != nil {
 		return nil, err
 	}
 	client, err := minio.New(l.endpoint.Host, &minio.Options{
-		Creds: credentials.New(source), Secure: l.endpoint.Scheme == "https", Region: l.region, BucketLookup: l.style,
-		Transport: transport, MaxRetries: 1, // this counts the first attempt
+		Creds:     credentials.NewStaticV4("placeholder", "placeholder", ""),
+		Transport: signingTransport{next: transport, location: l, source: source},
+		Secure:    l.endpoint.Scheme == "https", Region: l.region, BucketLookup: l.style, MaxRetries: 1, // this counts the first attempt
 	})
 	if err != nil {
 		return nil, errors.New("the endpoint's host is not a valid name or address")

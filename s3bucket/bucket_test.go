@@ -16,7 +16,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -32,27 +32,53 @@ const hidden = "HIDDEN"
 
 var keys = []string{"AWS_ACCESS_KEY_ID=idHIDDEN", "AWS_SECRET_ACCESS_KEY=key/HIDDEN\n", "AWS_SESSION_TOKEN=tokenHIDDEN"}
 
-// setEnvironment replaces all AWS variables and the home directory of the machine.
+// setEnvironment replaces all AWS variables, the files and the home directory of the machine. Each service that issues credentials gets a
+// loopback address, and the instance's is switched off as well. A setting without a value removes the variable.
 func setEnvironment(t *testing.T, settings ...string) {
+	var inherited []string
 	for _, setting := range os.Environ() {
 		if name, _, _ := strings.Cut(setting, "="); strings.HasPrefix(name, "AWS_") {
-			t.Setenv(name, "")
+			inherited = append(inherited, name)
 		}
 	}
-	t.Setenv("HOME", t.TempDir())
-	t.Setenv("USERPROFILE", t.TempDir())
-	for _, setting := range settings {
-		name, value, _ := strings.Cut(setting, "=")
+	home := t.TempDir()
+	isolated := []string{
+		"HOME=" + home, "USERPROFILE=" + home, "AWS_CONFIG_FILE=" + home + "/config", "AWS_SHARED_CREDENTIALS_FILE=" + home + "/credentials",
+		"AWS_EC2_METADATA_DISABLED=true", "AWS_EC2_METADATA_SERVICE_ENDPOINT=http://" + instanceHost, "AWS_ENDPOINT_URL_STS=http://" + stsHost,
+		"AWS_ENDPOINT_URL_SSO=http://" + ssoHost, "AWS_ENDPOINT_URL_SSO_OIDC=http://" + ssoHost, "AWS_ENDPOINT_URL_SIGNIN=http://" + ssoHost,
+	}
+	for _, setting := range slices.Concat(inherited, isolated, settings) {
+		name, value, hasValue := strings.Cut(setting, "=")
 		t.Setenv(name, value)
+		if !hasValue {
+			require.NoError(t, os.Unsetenv(name))
+		}
 	}
 }
 
-// served returns s3://jobs/mail on a server with that handler.
+var errRefused = errors.New("the test has no such host")
+
+// refuser is a transport and a client that sends nothing. It keeps the last request.
+type refuser struct{ last *http.Request }
+
+func (r *refuser) Do(request *http.Request) (*http.Response, error) { return r.RoundTrip(request) }
+
+func (r *refuser) RoundTrip(request *http.Request) (*http.Response, error) {
+	r.last = request
+	return nil, errRefused
+}
+
+// served returns s3://jobs/mail on a server with that handler. The bucket can reach nothing else.
 func served(t *testing.T, handler http.HandlerFunc, environment ...string) bourse.Bucket {
 	server := httptest.NewServer(handler)
 	t.Cleanup(server.Close)
 	setEnvironment(t, environment...)
-	b, err := Open("s3://jobs/mail/?endpoint=" + server.URL)
+	b, err := open("s3://jobs/mail/?endpoint="+server.URL, newTransport(func(ctx context.Context, network, address string) (net.Conn, error) {
+		if address != server.Listener.Addr().String() {
+			return nil, errRefused
+		}
+		return new(net.Dialer).DialContext(ctx, network, address)
+	}), new(refuser))
 	require.NoError(t, err)
 	return b
 }
@@ -182,6 +208,21 @@ func TestCreateIsOnePlainConditionalPut(t *testing.T) {
 	}
 }
 
+func TestCookiesAreReturnedButNotSigned(t *testing.T) {
+	requests := make(chan *http.Request, 2)
+	b := served(t, func(w http.ResponseWriter, r *http.Request) {
+		http.SetCookie(w, &http.Cookie{Name: "server", Value: "1"})
+		requests <- r
+	}, keys...)
+	for range 2 {
+		require.NoError(t, operations["create"](t.Context(), b))
+	}
+	<-requests
+	second := <-requests
+	require.Equal(t, "server=1", second.Header.Get("Cookie"))
+	require.NotContains(t, second.Header.Get("Authorization"), "cookie")
+}
+
 func TestRead(t *testing.T) {
 	withLength := func(length string) bourse.Bucket {
 		return served(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -241,7 +282,7 @@ func TestOnlySilenceEndsARequest(t *testing.T) {
 					}
 				}()
 				return client, nil
-			}))
+			}), new(refuser))
 			require.NoError(t, err)
 			if err := operations["read"](t.Context(), b); sent == "data" {
 				require.NoError(t, err)
@@ -249,23 +290,5 @@ func TestOnlySilenceEndsARequest(t *testing.T) {
 				requireFailure(t, err, "timeout")
 			}
 		})
-	}
-}
-
-func TestProfile(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "credentials")
-	signed := make(chan string, 10)
-	b := served(t, func(_ http.ResponseWriter, r *http.Request) { signed <- r.Header.Get("Authorization") },
-		"AWS_SHARED_CREDENTIALS_FILE="+file)
-	requireFailure(t, operations["read"](t.Context(), b), "no credentials from the AWS profile: cannot read its file")
-	for _, malformed := range []string{"[default]\nkeyHIDDEN\n", "[default]\nregion = eu-west-1\n"} {
-		require.NoError(t, os.WriteFile(file, []byte(malformed), 0o600))
-		requireFailure(t, operations["read"](t.Context(), b), "no credentials from the AWS profile")
-	}
-	require.Empty(t, signed, "there is no anonymous request")
-	for _, id := range []string{"first", "rotated"} {
-		require.NoError(t, os.WriteFile(file, []byte("[default]\naws_access_key_id="+id+"\naws_secret_access_key=key\n"), 0o600))
-		require.NoError(t, operations["create"](t.Context(), b))
-		require.Contains(t, <-signed, "Credential="+id+"/")
 	}
 }

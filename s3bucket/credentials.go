@@ -1,127 +1,148 @@
 package s3bucket
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"net"
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/aws/aws-sdk-go-v2/aws"
 )
 
 const (
 	setVariables = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
 
-	// All requests wait for a renewal. So while the old keys are valid, it gets only renewalTimeout, and a pause after a failure.
-	renewalTimeout = 2 * time.Second
-	renewalPause   = 30 * time.Second
+	renewalTimeout = time.Minute      // the SDK's limit for a credential_process
+	renewalPause   = 30 * time.Second // after a failure, while the old keys are valid
+	rereadInterval = time.Second      // for the keys in a profile, which a sidecar may rotate
+	// instanceGrace is how long the keys of an EC2 instance count as valid after a failed renewal. The SDK reports an hour at most as their
+	// lifetime, and Amazon extends it during an outage.
+	instanceGrace = 5 * time.Minute
 )
 
-// source is the one place from which a bucket gets its credentials. minio-go's chain of providers would hide the failure of one, try the
-// next, and end with anonymous requests.
+// source holds the keys of a bucket. The SDK's cache makes all requests wait for a renewal, which may hang for a minute. Instead, a source
+// renews its keys after 80 % of their lifetime, and in the background.
 type source struct {
-	credentials.Provider
-	name string // for errors
+	choose func() (provider, error) // this group of fields is fixed
+	name   string                   // of the provider, for errors
 
-	mu sync.Mutex
-	// latest are the current credentials. A request may still be using those before them.
-	latest, before credentials.Value
-	pausedUntil    time.Time // after a failed renewal
+	mu sync.Mutex // guards the fields below
+	// latest are the current keys. A request may still be using those before them.
+	latest, before aws.Credentials
+	fromFile       bool          // latest are the keys in a profile
+	renewAt        time.Time     // zero means never, once there are keys
+	renewal        chan struct{} // closed by renew; nil unless that runs
+	failure        error         // of the last renewal
 }
 
-// chooseSource makes no request.
-func chooseSource(l location) (*source, error) {
-	keys := credentials.Value{
-		AccessKeyID: variable("AWS_ACCESS_KEY_ID"), SecretAccessKey: variable("AWS_SECRET_ACCESS_KEY"),
-		SessionToken: variable("AWS_SESSION_TOKEN"), SignerType: credentials.SignatureV4,
+// newSource makes no request.
+func newSource(choose func() (provider, error)) (*source, error) {
+	p, err := choose()
+	if err != nil {
+		return nil, err
 	}
-	inProfile := &source{Provider: &profile{name: cmp.Or(setting("AWS_PROFILE"), "default"), region: l.region}, name: "the AWS profile"}
-	switch {
-	case hasKeys(keys):
-		return &source{Provider: &credentials.Static{Value: keys}, name: describeVariables()}, nil
-	case keys.AccessKeyID != "" || keys.SecretAccessKey != "":
-		return nil, errors.New("only one of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY is set: set both")
-	case setting("AWS_PROFILE") != "":
-		return inProfile, nil
-	case variable("AWS_WEB_IDENTITY_TOKEN_FILE") != "":
-		sts := cmp.Or(setting("AWS_ENDPOINT_URL_STS"), amazonSTS(setting("AWS_REGION")))
-		return &source{Provider: &credentials.IAM{Endpoint: sts}, name: "the role of AWS_WEB_IDENTITY_TOKEN_FILE"}, nil
-	case hasContainerRole():
-		return &source{Provider: &credentials.IAM{}, name: "the container's role"}, nil
-	case hasDefaultProfile():
-		return inProfile, nil
-	case l.isAmazon() && mayAskInstance():
-		return &source{Provider: &credentials.IAM{}, name: "the EC2 instance's role"}, nil
+	return &source{choose: choose, name: p.name(), renewAt: time.Now()}, nil
+}
+
+// keys begins a renewal that is due. It waits for the renewal only if there are no valid keys, or if they just come from a file.
+func (s *source) keys(ctx context.Context) (aws.Credentials, error) {
+	s.mu.Lock()
+	if s.renewal == nil && !s.renewAt.IsZero() && !time.Now().Before(s.renewAt) {
+		s.renewal = make(chan struct{})
+		go s.renew() // ends within renewalTimeout; only requests wait for it
 	}
-	return nil, errors.New("there are no credentials: " + setVariables)
-}
-
-func hasKeys(v credentials.Value) bool { return v.AccessKeyID != "" && v.SecretAccessKey != "" }
-
-func hasContainerRole() bool {
-	return variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "AWS_CONTAINER_CREDENTIALS_FULL_URI") != ""
-}
-
-func mayAskInstance() bool { return !strings.EqualFold(setting("AWS_EC2_METADATA_DISABLED"), "true") }
-
-// describeVariables names the variables with the keys, for a denial. Their quotes are only pointed out, since a password may have some.
-func describeVariables() string {
-	const both = "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
-	for _, name := range []string{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"} {
-		if setting(name) != variable(name) {
-			return both + " (the value of " + name + " includes quotes)"
+	renewal := s.renewal
+	mustWait := renewal != nil && (s.fromFile || !s.validLocked())
+	s.mu.Unlock()
+	if mustWait {
+		select {
+		case <-renewal:
+		case <-ctx.Done():
+			return aws.Credentials{}, ctx.Err()
 		}
 	}
-	return both
-}
-
-// IsExpired is called by minio-go before each request. A role counts as expired from 80 % of its lifetime on.
-func (s *source) IsExpired() bool {
-	s.mu.Lock()
-	paused := time.Now().Before(s.pausedUntil)
-	s.mu.Unlock()
-	return !paused && s.Provider.IsExpired()
-}
-
-// RetrieveWithCredContext is called by minio-go whenever the credentials have expired, by one goroutine at a time.
-func (s *source) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
-	s.mu.Lock()
-	old := s.latest
-	s.mu.Unlock()
-	if time.Now().Before(old.Expiration) {
-		limited := *cc
-		ctx, cancel := context.WithTimeout(cmp.Or(cc.Context, context.Background()), renewalTimeout)
-		defer cancel()
-		limited.Context = ctx
-		cc = &limited
-	}
-	v, err := s.Provider.RetrieveWithCredContext(cc)
-
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err == nil && hasKeys(v) {
-		if !slices.Equal(secretsOf(v), secretsOf(old)) {
-			s.before = old
-		}
-		s.latest = v
-		return v, nil
+	if s.validLocked() || s.failure == nil { // If new keys have expired by this clock, the store decides.
+		return s.latest, nil
 	}
-	if left := time.Until(old.Expiration); left > 0 {
-		s.pausedUntil = time.Now().Add(min(renewalPause, left/2))
-		return old, nil
-	}
-	return credentials.Value{}, &credentialsError{source: s.name, cause: safeCause(err)}
+	return aws.Credentials{}, s.failure
 }
 
-func secretsOf(v credentials.Value) []string {
+func (s *source) validLocked() bool {
+	return s.latest.HasKeys() && (!s.latest.CanExpire || time.Now().Before(s.latest.Expires))
+}
+
+// renew chooses the provider anew, so that it reads the files again and has no cached keys.
+func (s *source) renew() {
+	var keys aws.Credentials
+	p, err := s.choose()
+	if err == nil {
+		keys, err = s.retrieve(p)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	close(s.renewal)
+	s.renewal = nil
+	if err != nil {
+		s.failure = &credentialsError{source: s.name, cause: err.Error()}
+		s.keepLocked(p)
+		return
+	}
+	if !slices.Equal(secretsOf(keys), secretsOf(s.latest)) {
+		s.before = s.latest
+	}
+	s.latest = keys
+	s.failure = nil
+	s.fromFile = p.is(aws.CredentialSourceProfile)
+	switch {
+	case s.fromFile:
+		s.renewAt = time.Now().Add(rereadInterval)
+	case !keys.CanExpire:
+		s.renewAt = time.Time{}
+	default:
+		s.renewAt = time.Now().Add(max(time.Until(keys.Expires)/5*4, rereadInterval))
+	}
+}
+
+func (s *source) retrieve(p provider) (aws.Credentials, error) {
+	if p.name() != s.name { // The SDK goes on to another identity if a file is empty for a moment.
+		return aws.Credentials{}, errors.New("it is no longer configured")
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), renewalTimeout)
+	defer cancel()
+	keys, err := p.Retrieve(ctx)
+	if err != nil {
+		return aws.Credentials{}, errors.New(safeCause(err))
+	}
+	keys.AccessKeyID = trimmed(keys.AccessKeyID)
+	keys.SecretAccessKey = trimmed(keys.SecretAccessKey)
+	keys.SessionToken = trimmed(keys.SessionToken)
+	if !keys.HasKeys() { // the request would be anonymous
+		return aws.Credentials{}, errors.New("its keys are empty")
+	}
+	return keys, nil
+}
+
+// keepLocked goes on with the old keys after a failed renewal.
+func (s *source) keepLocked(p provider) {
+	if p.is(aws.CredentialSourceIMDS) && s.latest.CanExpire && time.Until(s.latest.Expires) < instanceGrace {
+		s.latest.Expires = time.Now().Add(instanceGrace)
+	}
+	var pause time.Duration
+	if s.fromFile {
+		pause = rereadInterval
+	} else if s.validLocked() {
+		pause = min(renewalPause, time.Until(s.latest.Expires)/2)
+	}
+	s.renewAt = time.Now().Add(pause)
+}
+
+func secretsOf(v aws.Credentials) []string {
 	return []string{v.SessionToken, v.SecretAccessKey, v.AccessKeyID}
 }
 
@@ -129,53 +150,12 @@ func secretsOf(v credentials.Value) []string {
 func (s *source) redact(text string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return redact(redact(text, s.latest), s.before)
-}
-
-func redact(text string, v credentials.Value) string {
-	for _, secret := range secretsOf(v) {
+	for _, secret := range append(secretsOf(s.latest), secretsOf(s.before)...) {
 		if secret != "" {
 			text = strings.NewReplacer(secret, "[credential]", url.QueryEscape(secret), "[credential]").Replace(text)
 		}
 	}
 	return text
-}
-
-// withoutKeys removes the keys that have signed a request to STS from its refusal.
-func withoutKeys(err error, v credentials.Value) error {
-	refusal, ok := errors.AsType[credentials.ErrorResponse](err)
-	if !ok {
-		return err
-	}
-	refusal.STSError.Message = redact(refusal.STSError.Message, v)
-	return refusal
-}
-
-var webToken = regexp.MustCompile(`eyJ[\w.-]+`)
-
-// safeCause describes the failure of a provider. Most of their errors cannot be shown: that of a malformed file quotes its line, and that
-// of a service may quote a token.
-func safeCause(err error) string {
-	if mistake, ok := errors.AsType[profileError](err); ok {
-		return mistake.Error()
-	}
-	if err != nil && strings.Contains(err.Error(), "`aws sso login`") {
-		return "its SSO session is missing or has expired, which `aws sso login` renews"
-	}
-	if file, ok := errors.AsType[*fs.PathError](err); ok {
-		return "cannot read its file: " + file.Err.Error()
-	}
-	if network, ok := errors.AsType[*net.OpError](err); ok {
-		return network.Error()
-	}
-	if refusal, ok := errors.AsType[credentials.ErrorResponse](err); ok {
-		said := fmt.Sprintf("STS answers %.64q", refusal.STSError.Code)
-		if refusal.STSError.Code == "AccessDenied" {
-			said += quoteMessage(webToken.ReplaceAllString(refusal.STSError.Message, "[credential]"))
-		}
-		return said
-	}
-	return "it is missing, malformed, expired or has no keys, which `aws sts get-caller-identity` can tell apart"
 }
 
 // credentialsError does not wrap its cause, since a missing file must not match fs.ErrNotExist, which means a missing object.

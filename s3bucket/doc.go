@@ -1,4 +1,5 @@
-// Package s3bucket is a bourse.Bucket on Amazon S3, or on any store with the same API. It is a module of its own because it links minio-go.
+// Package s3bucket is a bourse.Bucket on Amazon S3, or on any store with the same API. It is a module of its own because it links minio-go
+// and a part of the AWS SDK.
 //
 //	bucket, err := s3bucket.Open("s3://my-backups/mail")
 //	if err != nil {
@@ -14,8 +15,9 @@
 //   - list.go: listings, and stores that cut them short
 //   - conditions.go: stores that refuse conditional writes
 //   - location.go: the URL, the endpoint and the region
-//   - credentials.go: the choice of their source, and their renewal
-//   - profile.go: AWS's files, and the roles in them
+//   - sdk.go: the settings and the provider of credentials that the AWS SDK finds
+//   - credentials.go: their renewal, and their removal from errors
+//   - sign.go: the signature of each request
 //   - errors.go: the cause and the remedy of each failure
 //   - transport.go: silent connections, and servers that are no object store
 //   - doc.go: this overview

@@ -22,11 +22,6 @@ func isTransient(answer minio.ErrorResponse) bool {
 	return busy || broken || answer.Code == "RequestTimeout"
 }
 
-func isUntrusted(err error) bool {
-	_, ok := errors.AsType[*tls.CertificateVerificationError](err)
-	return ok
-}
-
 // isFromStore reports whether an answer had S3's error document. Without one minio-go guesses the code from the status, and so takes the
 // 404 of any proxy for a missing object.
 func isFromStore(answer minio.ErrorResponse) bool { return answer.XMLName.Local == "Error" }
@@ -43,18 +38,18 @@ func (b *bucket) explain(err error) error {
 	if answer, ok := errors.AsType[minio.ErrorResponse](err); ok {
 		return b.explainAnswer(answer)
 	}
-	_, lacksCredentials := errors.AsType[*credentialsError](err)
-	if lacksCredentials || errors.Is(err, errTooLarge) || errors.Is(err, errListingRepeats) || errors.Is(err, errConditionsVary) {
-		return err
-	}
 	if request, ok := errors.AsType[*url.Error](err); ok {
 		err = request.Err
+	}
+	lacksCredentials := isError[*credentialsError](err)
+	if lacksCredentials || errors.Is(err, errTooLarge) || errors.Is(err, errListingRepeats) || errors.Is(err, errConditionsVary) {
+		return err
 	}
 	cause := b.source.redact(err.Error())
 	switch {
 	case errors.Is(err, errNoListing):
 		return fmt.Errorf("%s: %s; %s", b.endpoint, cause, checkEndpoint)
-	case isUntrusted(err):
+	case isError[*tls.CertificateVerificationError](err):
 		return fmt.Errorf("%s: %s; for a private CA, set SSL_CERT_FILE", b.endpoint, cause)
 	}
 	return fmt.Errorf("no answer from %s: %s; if the store is running, %s", b.endpoint, cause, checkEndpoint)

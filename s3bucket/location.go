@@ -15,8 +15,11 @@ import (
 )
 
 const (
-	defaultEndpoint = "https://s3.amazonaws.com"
-	defaultRegion   = "us-east-1"
+	globalEndpoint = "https://s3.amazonaws.com"
+	defaultRegion  = "us-east-1"
+
+	maxPrefixBytes   = 1024 // S3's limit for the whole name of an object
+	maxEndpointBytes = 300
 
 	useVariables = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY instead"
 
@@ -25,6 +28,7 @@ const (
 
 var (
 	validRegion = regexp.MustCompile(`^[\w-]{1,64}$`)
+	amazonHost  = regexp.MustCompile(`(^|\.)s3[.-](.*\.)?amazonaws\.(com|com\.cn|eu)$`)
 	// needsEncoding matches a character that a prefix may have only in percent-encoding.
 	needsEncoding = regexp.MustCompile(`[^\pL\pM\pN/_.=+%-]`)
 )
@@ -36,6 +40,8 @@ type location struct {
 	endpoint *url.URL
 	region   string
 	style    minio.BucketLookupType
+	isAmazon bool
+	settings settings
 }
 
 // locate reads a URL and the environment. Its errors quote nothing of either, since a mistake may have put a credential there.
@@ -65,6 +71,9 @@ func locate(text string) (l location, err error) {
 		if !fs.ValidPath(prefix) || prefix == "." {
 			return l, errors.New(`a part of the URL's prefix is empty, "." or "..", or is not UTF-8`)
 		}
+		if len(prefix) > maxPrefixBytes {
+			return l, fmt.Errorf("the URL's prefix has %d bytes, the limit is %d", len(prefix), maxPrefixBytes)
+		}
 		l.prefix = prefix + "/"
 	}
 	// A stray quote or space names another backup, and the broker would start empty there. Removing it could have the same effect.
@@ -77,14 +86,12 @@ func locate(text string) (l location, err error) {
 	if err != nil {
 		return l, err
 	}
-	l.endpoint, err = parseEndpoint(cmp.Or(query.Get("endpoint"), setting("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"), defaultEndpoint))
+	l.settings, err = loadSettings()
 	if err != nil {
 		return l, err
 	}
-	// Without a region minio-go would ask the store for it, which needs a further permission.
-	l.region = cmp.Or(query.Get("region"), s3utils.GetRegionFromURL(*l.endpoint), setting("AWS_REGION", "AWS_DEFAULT_REGION"), defaultRegion)
-	if !validRegion.MatchString(l.region) {
-		return l, errors.New("the region, from the URL or AWS_REGION, must be a name such as eu-west-1")
+	if err := l.setEndpoint(cmp.Or(query.Get("endpoint"), l.settings.s3Endpoint, globalEndpoint), query.Get("region")); err != nil {
+		return l, err
 	}
 	styles := map[string]minio.BucketLookupType{"": minio.BucketLookupAuto, "path": minio.BucketLookupPath, "virtual": minio.BucketLookupDNS}
 	style, ok := styles[query.Get("style")]
@@ -92,7 +99,33 @@ func locate(text string) (l location, err error) {
 		return l, errors.New("the URL's parameter style must be path or virtual")
 	}
 	l.style = style
+	if l.isAmazon && style == minio.BucketLookupAuto && !strings.Contains(l.bucket, ".") { // minio-go does not know all of Amazon's domains
+		l.style = minio.BucketLookupDNS
+	}
 	return l, nil
+}
+
+// setEndpoint also sets the region, which may be empty. Without one minio-go would ask the store for it, which needs a further permission.
+func (l *location) setEndpoint(endpoint, region string) (err error) {
+	l.endpoint, err = parseEndpoint(endpoint)
+	if err != nil {
+		return err
+	}
+	host := l.endpoint.Hostname()
+	l.isAmazon = amazonHost.MatchString(host) && !strings.Contains(host, ".elb.") // a load balancer is in front of another store
+	inHost := s3utils.GetRegionFromURL(url.URL{Host: strings.Replace(host, ".amazonaws.eu", ".amazonaws.com", 1)})
+	l.region = cmp.Or(region, inHost, l.settings.region, defaultRegion)
+	domain, err := amazonDomain(l.region)
+	if !validRegion.MatchString(l.region) || err != nil && l.isAmazon {
+		return errors.New("the region, from the URL, AWS_REGION or the profile, must be a name such as eu-west-1")
+	}
+	if host == "s3.amazonaws.com" {
+		l.endpoint.Host = "s3." + domain
+		if l.isDualStack() {
+			l.endpoint.Host = "s3.dualstack." + domain
+		}
+	}
+	return nil
 }
 
 // parameters refuses an empty value, since an unset shell variable would otherwise send the data to Amazon.
@@ -116,17 +149,15 @@ func parseEndpoint(text string) (*url.URL, error) {
 	if strings.Contains(text, "@") {
 		return nil, errors.New("the endpoint has an @, but must not have credentials: " + useVariables)
 	}
+	if len(text) > maxEndpointBytes {
+		return nil, fmt.Errorf("the endpoint has %d bytes, the limit is %d", len(text), maxEndpointBytes)
+	}
 	u, err := url.Parse(strings.TrimSuffix(text, "/"))
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.Path+u.RawQuery+u.Fragment != "" {
-		return nil, errors.New("the endpoint, from the URL or AWS_ENDPOINT_URL, must be https://HOST[:PORT] or http://HOST[:PORT], " +
-			"without the bucket")
+		return nil, errors.New("the endpoint, from the URL, AWS_ENDPOINT_URL or the profile, must be https://HOST[:PORT] or " +
+			"http://HOST[:PORT], without the bucket")
 	}
 	return u, nil
-}
-
-func (l location) isAmazon() bool {
-	host := strings.TrimSuffix(l.endpoint.Hostname(), ".cn")
-	return strings.HasSuffix(host, ".amazonaws.com")
 }
 
 // isDualStack is false unless the user asks for it. That is the default of Amazon's own clients, which firewalls expect.
@@ -135,14 +166,19 @@ func (l location) isDualStack() bool {
 }
 
 // setting is variable for a value that cannot have quotes of its own, as a password can.
-func setting(names ...string) string { return strings.Trim(variable(names...), `"'`) }
+func setting(names ...string) string { return unquoted(variable(names...)) }
 
-// variable returns the first of the environment variables that is set. It drops the newline that a file of secrets often adds.
+func unquoted(value string) string { return strings.Trim(trimmed(value), `"'`) }
+
+// variable returns the first of the environment variables that is set.
 func variable(names ...string) string {
 	for _, name := range names {
-		if value := strings.TrimSpace(strings.TrimPrefix(os.Getenv(name), byteOrderMark)); value != "" {
+		if value := trimmed(os.Getenv(name)); value != "" {
 			return value
 		}
 	}
 	return ""
 }
+
+// trimmed drops the newline that a file of secrets often adds.
+func trimmed(value string) string { return strings.TrimSpace(strings.TrimPrefix(value, byteOrderMark)) }

@@ -1,30 +1,25 @@
 package s3bucket
 
-// Goal: a URL and the environment select the intended address and credentials. Method: nothing here opens a connection. The transport
-// only returns the request that it was given, and no source of credentials is asked but that of fixed keys.
+// Goal: a URL and the environment select the address that they select in the AWS SDK. Method: nothing here opens a connection. The
+// transport keeps and refuses each request, and no source of credentials is asked but that of fixed keys.
 
 import (
-	"errors"
 	"fmt"
 	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	"github.com/stretchr/testify/require"
 )
 
-// recorder is a transport without a network.
-type recorder struct{ last *http.Request }
-
-func (r *recorder) RoundTrip(request *http.Request) (*http.Response, error) {
-	r.last = request
-	return &http.Response{StatusCode: http.StatusNoContent, Body: http.NoBody}, nil
-}
-
 func TestAddress(t *testing.T) {
+	regional := withConfig(t, "[default]\nregion = eu-north-1\n")
+	own := withConfig(t, "[default]\nendpoint_url = http://d.test\n[profile p]\nendpoint_url = http://d.test\nservices = s\n"+
+		"[services s]\ns3 =\n  endpoint_url = http://e.test\n")
 	for _, c := range []struct{ url, environment, address, region string }{
 		{"s3://jobs", "", "https://jobs.s3.us-east-1.amazonaws.com/x", "us-east-1"},
 		{"s3://jobs/a/b/", "AWS_DEFAULT_REGION=eu-west-1", "https://jobs.s3.eu-west-1.amazonaws.com/a/b/x", "eu-west-1"},
@@ -38,16 +33,41 @@ func TestAddress(t *testing.T) {
 		{"s3://jobs", "AWS_USE_DUALSTACK_ENDPOINT=true", "https://jobs.s3.dualstack.us-east-1.amazonaws.com/x", "us-east-1"},
 		{"s3://jobs?endpoint=https://s3-fips.us-east-2.amazonaws.com", "", "https://jobs.s3-fips.us-east-2.amazonaws.com/x", "us-east-2"},
 		{"s3://jobs", "AWS_ENDPOINT_URL=\ufeff\"http://a.test/\" AWS_REGION='auto'", "http://a.test/jobs/x", "auto"},
+		{"s3://jobs", regional, "https://jobs.s3.eu-north-1.amazonaws.com/x", "eu-north-1"},
+		{"s3://jobs", regional + " AWS_REGION=eu-west-2", "https://jobs.s3.eu-west-2.amazonaws.com/x", "eu-west-2"},
+		{"s3://jobs", own, "http://d.test/jobs/x", "us-east-1"},
+		{"s3://jobs", own + " AWS_PROFILE=p", "http://e.test/jobs/x", "us-east-1"},
+		{"s3://jobs", own + " AWS_PROFILE=p AWS_ENDPOINT_URL=http://a.test", "http://a.test/jobs/x", "us-east-1"},
+		{"s3://jobs", own + " AWS_IGNORE_CONFIGURED_ENDPOINT_URLS=true", "https://jobs.s3.us-east-1.amazonaws.com/x", "us-east-1"},
+		{"s3://jobs?region=cn-north-1", "", "https://jobs.s3.cn-north-1.amazonaws.com.cn/x", "cn-north-1"},
+		{"s3://jobs?region=us-gov-west-1", "", "https://jobs.s3.us-gov-west-1.amazonaws.com/x", "us-gov-west-1"},
+		// minio-go does not know these regions.
+		{"s3://jobs", "AWS_REGION=me-west-1", "https://jobs.s3.me-west-1.amazonaws.com/x", "me-west-1"},
+		{"s3://my.jobs", "AWS_REGION=sa-west-1", "https://s3.sa-west-1.amazonaws.com/my.jobs/x", "sa-west-1"},
+		{"s3://jobs?endpoint=https://s3.sa-west-1.amazonaws.com", "", "https://jobs.s3.sa-west-1.amazonaws.com/x", "sa-west-1"},
+		{"s3://jobs?region=me-west-1", "AWS_USE_DUALSTACK_ENDPOINT=true", "https://jobs.s3.dualstack.me-west-1.amazonaws.com/x", "me-west-1"},
+		{"s3://jobs", "AWS_REGION=eusc-de-east-1", "https://jobs.s3.eusc-de-east-1.amazonaws.eu/x", "eusc-de-east-1"},
+		{"s3://jobs?endpoint=https://s3.eusc-de-east-1.amazonaws.eu", "", "https://jobs.s3.eusc-de-east-1.amazonaws.eu/x", "eusc-de-east-1"},
 	} {
 		setEnvironment(t, slices.Concat(keys, strings.Fields(c.environment))...)
-		var transport recorder
-		b, err := open(c.url, &transport)
+		var transport refuser
+		b, err := open(c.url, &transport, &transport)
 		require.NoError(t, err, c.url)
 		require.Nil(t, transport.last)
-		require.NoError(t, b.Delete(t.Context(), "x"))
+		require.ErrorContains(t, b.Delete(t.Context(), "x"), errRefused.Error())
 		require.Equal(t, c.address, transport.last.URL.String())
-		require.Contains(t, transport.last.Header.Get("Authorization"), "/"+c.region+"/s3/")
+		requireSignedAsByTheSDK(t, transport.last, c.region)
 	}
+}
+
+func requireSignedAsByTheSDK(t *testing.T, request *http.Request, region string) {
+	at, err := time.Parse("20060102T150405Z", request.Header.Get("X-Amz-Date"))
+	require.NoError(t, err)
+	again := request.Clone(t.Context())
+	again.Host = "" // that of the URL
+	signer := aws.Credentials{AccessKeyID: "idHIDDEN", SecretAccessKey: "key/HIDDEN", SessionToken: "tokenHIDDEN"}
+	require.NoError(t, v4.NewSigner().SignHTTP(t.Context(), signer, again, request.Header.Get("X-Amz-Content-Sha256"), "s3", region, at))
+	require.Equal(t, again.Header.Get("Authorization"), request.Header.Get("Authorization"))
 }
 
 func TestRefusedURLs(t *testing.T) {
@@ -79,8 +99,21 @@ func TestRefusedURLs(t *testing.T) {
 		"s3://jobs?style=HIDDEN":                    "path or virtual",
 		"s3://jobs?endpoint=http://HIDDEN%40a.test": "set AWS_ACCESS_KEY_ID",
 	} {
-		_, err := Open(url)
+		_, err := open(url, new(refuser), new(refuser))
 		requireFailure(t, err, says)
+	}
+}
+
+func TestOversizeURLsGetAShortError(t *testing.T) {
+	setEnvironment(t, keys...)
+	for _, start := range []string{
+		"", "s3://", "s3://jobs/", "s3://jobs?", "s3://jobs?endpoint=http://", "s3://jobs?region=", "s3://jobs?style=",
+	} {
+		b, err := open(start+strings.Repeat("x", 70_000), new(refuser), new(refuser))
+		if err == nil {
+			err = b.Delete(t.Context(), "x")
+		}
+		require.Less(t, len(err.Error()), 300, start)
 	}
 }
 
@@ -100,41 +133,4 @@ func TestPrefixes(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "mail"+character+"/", l.prefix)
 	}
-}
-
-func TestChoiceOfCredentials(t *testing.T) {
-	home := t.TempDir()
-	require.NoError(t, os.Mkdir(filepath.Join(home, ".aws"), 0o700))
-	require.NoError(t, os.WriteFile(filepath.Join(home, ".aws", "credentials"), nil, 0o600))
-	withFile := []string{"HOME=" + home, "USERPROFILE=" + home}
-	for _, c := range []struct {
-		environment []string
-		want        string // the source, or the error
-	}{
-		{append([]string{"AWS_PROFILE=p"}, keys...), "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"},
-		{[]string{"AWS_ACCESS_KEY_ID=idHIDDEN", "AWS_PROFILE=p"}, "only one of"},
-		{[]string{"AWS_PROFILE=p", "AWS_WEB_IDENTITY_TOKEN_FILE=f"}, "the AWS profile"},
-		{append([]string{"AWS_WEB_IDENTITY_TOKEN_FILE=f"}, withFile...), "the role of AWS_WEB_IDENTITY_TOKEN_FILE"},
-		{[]string{"AWS_CONTAINER_CREDENTIALS_RELATIVE_URI=/c"}, "the container's role"},
-		{withFile, "the AWS profile"},
-		{[]string{withConfig(t, "[default]\nsso_session = s\nsso_role_name = r\n")}, "the AWS profile"},
-		{[]string{withConfig(t, "[profile default]\ncredential_process = p q\n")}, "the AWS profile"},
-		{[]string{withConfig(t, "[default]\r\nrole_arn = r\r\n")}, "the AWS profile"},
-		{[]string{withConfig(t, "[default]\nregion = eu-west-1\n[profile p]\nsso_role_name = r\n")}, "the EC2 instance's role"},
-		{[]string{`AWS_EC2_METADATA_DISABLED="true"`}, "there are no credentials"},
-		{nil, "the EC2 instance's role"},
-		{[]string{"AWS_ENDPOINT_URL=https://bucket.vpce-1.s3.eu-west-1.vpce.amazonaws.com"}, "the EC2 instance's role"},
-		{[]string{"AWS_EC2_METADATA_DISABLED=true"}, "there are no credentials"},
-		{[]string{"AWS_ENDPOINT_URL=http://127.0.0.1:1"}, "there are no credentials"},
-	} {
-		setEnvironment(t, c.environment...)
-		l, err := locate("s3://jobs")
-		require.NoError(t, err)
-		if s, err := chooseSource(l); err != nil {
-			requireFailure(t, err, c.want)
-		} else {
-			require.Equal(t, c.want, s.name)
-		}
-	}
-	require.NotContains(t, safeCause(errors.New("bad token HIDDEN")), hidden)
 }

@@ -289,7 +289,7 @@ func checkFileCalls(s *source) (found []string) {
 	program := s.under("cmd", "internal/cli", "examples", "bench", "admin/internal/refgen")
 	clock := s.path == "remote/internal/client/suspended_linux.go" // its system calls read clocks
 	sockets := strings.HasPrefix(s.path, "remote/socket") || s.under("internal/server/httplimit", "internal/server/openfiles")
-	credentials := s.path == "s3bucket/profile.go" // it looks for a file that its S3 client opens by itself
+	credentials := s.path == "s3bucket/sdk.go" // it explains the errors of a helper that the AWS SDK runs
 	if home || clock || sockets || credentials || s.isTestCode() || program || s.under("replicate") {
 		return nil
 	}
