@@ -193,7 +193,7 @@ func TestAListingMayBeSilentForLong(t *testing.T) {
 				io.WriteString(store, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 19\r\n\r\n<ListBucketResult/>")
 			}()
 			return client, nil
-		}))
+		}), new(refuser))
 		require.NoError(t, err)
 		require.NoError(t, operations["list"](t.Context(), b))
 	})

@@ -89,6 +89,7 @@ func newMachine(t *testing.T) *machine {
 	exported := regexp.MustCompile(`(?m)^AWS_.*`).FindAllString(shell.output(), -1)
 	require.Len(t, exported, 3, shell.output())
 	m.environment = append(m.environment, exported...)
+	m.environment = append(m.environment, "AWS_EC2_METADATA_DISABLED=true")
 	return m
 }
 
