@@ -1,10 +1,12 @@
 package admin
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -352,6 +354,30 @@ type editJSON struct {
 	HeaderTypes map[string]string `json:"header_types"`
 	Timestamp   *apijson.Time     `json:"timestamp"`
 	Priority    *uint8            `json:"priority"`
+	Expected    expectedJSON      `json:"expected"`
+}
+
+// expectedJSON is the content on which an edit is based. Only the parts that are given are compared.
+type expectedJSON struct {
+	BodyBase64  *string           `json:"body_base64" size:"request"`
+	Headers     map[string]any    `json:"headers"`
+	HeaderTypes map[string]string `json:"header_types"`
+}
+
+// check refuses an edit that would overwrite the change of somebody else.
+func (j *expectedJSON) check(m *bourse.Message) error {
+	body, wrongBody := apijson.DecodeBody(nil, j.BodyBase64)
+	headers, wrongHeaders := apijson.DecodeHeaders(j.Headers, j.HeaderTypes)
+	if err := cmp.Or(wrongBody, wrongHeaders); err != nil {
+		return apierror.Invalid("expected", "is malformed: %v", err)
+	}
+	have, haveTypes := apijson.EncodeHeaders(m.Headers) // In this form the values are comparable, NaN and times included.
+	want, wantTypes := apijson.EncodeHeaders(headers)
+	sameHeaders := maps.Equal(have, want) && maps.Equal(haveTypes, wantTypes)
+	if j.BodyBase64 != nil && !bytes.Equal(m.Body, body) || j.Headers != nil && !sameHeaders {
+		return &apierror.Error{Type: "precondition", Field: "expected", Message: "the message does not have the expected content"}
+	}
+	return nil
 }
 
 func (s *server) editMessage(r *request) (any, error) {
@@ -374,12 +400,17 @@ func (s *server) editMessage(r *request) (any, error) {
 		return nil, r.paramErr
 	case j.Priority != nil && content: // These would be two commands, and one of them might fail.
 		return nil, apierror.Invalid("priority", "cannot be changed together with the content; send two requests")
+	case j.Priority != nil && (j.Expected.BodyBase64 != nil || j.Expected.Headers != nil):
+		return nil, apierror.Invalid("expected", "applies only to a change of the content")
 	case j.Priority != nil:
 		return nil, s.b.SetPriority(r.ctx, l, *j.Priority)
 	case !content:
 		return nil, apierror.Invalid("request", "changes nothing: want body, body_base64, headers, timestamp or priority")
 	}
 	return nil, s.b.Edit(r.ctx, l, func(m *bourse.Message) error {
+		if err := j.Expected.check(m); err != nil {
+			return err
+		}
 		if hasBody {
 			m.Body = body
 		}

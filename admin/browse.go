@@ -196,7 +196,7 @@ func (s *server) listMessages(r *request) (any, error) {
 }
 
 func (s *server) getSummary(r *request) (any, error) {
-	matched, counts := 0, causeCounts{}
+	matched, counts, sources := 0, causeCounts{}, map[string]int{}
 	selects, selected := r.flag("select"), newSelection()
 	var suspended suspendedCounts
 	var account outbound.Account
@@ -209,6 +209,7 @@ func (s *server) getSummary(r *request) (any, error) {
 		}
 		if c := causeOfDeath(m); c.Reason != "" {
 			counts.add(c)
+			sources[c.Queue]++
 		}
 		return true
 	})
@@ -233,8 +234,9 @@ func (s *server) getSummary(r *request) (any, error) {
 		Matched     int              `json:"matched"`
 		Deaths      []causeCountJSON `json:"deaths"`
 		OtherDeaths int              `json:"other_deaths"`
+		DiedIn      map[string]int   `json:"died_in"`
 		Selection   string           `json:"selection,omitempty"`
-	}{scanned, suspended, matched, deaths[:shown], others, encoded}, err
+	}{scanned, suspended, matched, deaths[:shown], others, sources, encoded}, err
 }
 
 // peek calls Broker.Peek for the message that the path names.

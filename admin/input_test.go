@@ -77,7 +77,7 @@ func TestNothingIsIgnored(t *testing.T) {
 		{"headers", "is a number", send + ` {"headers":{"a":1234},"header_types":{"a":"bytes"}}`},
 		{"header_types", "null", send + ` {"headers":{"a":1},"header_types":{"a":null}}`},
 		{"expiration_ms", "milliseconds", send + ` {"expiration_ms":1e-400}`},
-		{"delay_ms", "7d", send + ` {"delay_ms":"7 days"}`},
+		{"delay_ms", "7d", send + ` {"delay_ms":"7 years"}`},
 		{"delay_ms", "7d", send + ` {"delay_ms":"-1s"}`},
 		{"deliver_at", "cannot be combined", send + ` {"delay_ms":1,"deliver_at":"2031-01-01T00:00:00Z"}`},
 		{"headers", "is null", edit + ` {"body":"new","headers":null}`},
@@ -163,7 +163,7 @@ func TestDurations(t *testing.T) {
 	for text, want := range map[string]time.Duration{
 		"7d": 7 * day, "1d12h": 36 * time.Hour, "1.5d": 36 * time.Hour, "2w": 14 * day, " 3 h 20 min ": 200 * time.Minute, "0": 0,
 		"010s": 10 * time.Second, ".5s": 500 * time.Millisecond, "+5.s": 5 * time.Second, "-1d1h": -25 * time.Hour, "1µs1ns": 1001,
-		"0.1ns": 1, "2562047h47m16.854775807s": 1<<63 - 1,
+		"1 day": day, "2 weeks 1 hour": 14*day + time.Hour, "0.1ns": 1, "2562047h47m16.854775807s": 1<<63 - 1,
 	} {
 		got, err := admin.ParseDuration(text)
 		assert.NoError(t, err, text)

@@ -18,7 +18,7 @@ var jobProblemTexts = map[string]struct {
 }{
 	model.ProblemJobsFailing: {
 		problemJobsFailing, "Most jobs fail in queue %q",
-		"Fix the cause of the error. Then promote the retrying jobs, or wait for their backoff",
+		"Fix the cause of the error. Then replay the dead jobs, and run the retrying ones now or wait for their backoff",
 	},
 	model.ProblemUnknownKind: {
 		problemUnknownKind, "No worker has a handler for some jobs in queue %q", "Deploy a handler for their kind, or cancel them",
@@ -37,7 +37,7 @@ var jobProblemTexts = map[string]struct {
 	},
 	model.ProblemGroupBlocked: {
 		problemGroupBlocked, "A message group in queue %q waits behind a failing job",
-		"Fix the cause and promote that job, or cancel it. With Queue.BackoffFreesGroup, later jobs overtake a retry",
+		"Fix the cause and run that job now, or cancel it. With Queue.BackoffFreesGroup, later jobs overtake a retry",
 	},
 	model.ProblemNoWorker: {
 		problemNoWorker, "Jobs have been due in queue %q for ten minutes or more, and no worker takes them",

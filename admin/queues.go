@@ -87,6 +87,11 @@ func (s *server) queueToJSON(q *diagnosedQueue) queueJSON {
 
 func (q *diagnosedQueue) messages() int { return q.Ready + q.Unacked + q.Delayed + q.Dying }
 
+// deadLetterRank orders queues by the dead letters that they hold, and then by how many messages have died in them.
+func (q *diagnosedQueue) deadLetterRank() float64 {
+	return float64(q.deadLetters) + float64(q.Dead)/float64(q.Dead+1)
+}
+
 // queueOrders has the sort keys of the queue list, other than the name.
 var queueOrders = map[string]func(*diagnosedQueue, *history) float64{
 	"ready":        func(q *diagnosedQueue, _ *history) float64 { return float64(q.Ready) },
@@ -100,7 +105,7 @@ var queueOrders = map[string]func(*diagnosedQueue, *history) float64{
 	"consumers":    func(q *diagnosedQueue, _ *history) float64 { return float64(q.Consumers) },
 	"oldest":       func(q *diagnosedQueue, _ *history) float64 { return float64(q.Oldest) },
 	"lag":          func(q *diagnosedQueue, _ *history) float64 { return float64(q.Lag) },
-	"dead_letters": func(q *diagnosedQueue, _ *history) float64 { return float64(q.deadLetters) },
+	"dead_letters": func(q *diagnosedQueue, _ *history) float64 { return q.deadLetterRank() },
 	"published":    func(q *diagnosedQueue, h *history) float64 { return h.rates(q.Name).Published },
 	"delivered":    func(q *diagnosedQueue, h *history) float64 { return h.rates(q.Name).Delivered },
 	"acked":        func(q *diagnosedQueue, h *history) float64 { return h.rates(q.Name).Acked },

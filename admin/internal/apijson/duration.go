@@ -8,11 +8,16 @@ import (
 	"time"
 )
 
+const day = 24 * time.Hour
+
 var (
 	durationTerm  = regexp.MustCompile(`^(\d+\.?\d*|\.\d+) *([^\d. ]+) *`)
 	durationUnits = map[string]time.Duration{
 		"ns": time.Nanosecond, "us": time.Microsecond, "µs": time.Microsecond, "μs": time.Microsecond, "ms": time.Millisecond,
-		"s": time.Second, "m": time.Minute, "min": time.Minute, "h": time.Hour, "d": 24 * time.Hour, "w": 7 * 24 * time.Hour,
+		"s": time.Second, "sec": time.Second, "second": time.Second, "seconds": time.Second,
+		"m": time.Minute, "min": time.Minute, "minute": time.Minute, "minutes": time.Minute,
+		"h": time.Hour, "hour": time.Hour, "hours": time.Hour,
+		"d": day, "day": day, "days": day, "w": 7 * day, "week": 7 * day, "weeks": 7 * day,
 	}
 	errNoDuration   = errors.New("want a duration such as 90s, 1h30m or 7d; the units are ns, us, ms, s, m, h, d and w")
 	errLongDuration = errors.New("want a duration of at most 292 years")
