@@ -32,7 +32,7 @@ func TestFormsKeepWhatIsTyped(t *testing.T) {
 	p.see("dialog [role=alert]", `"a" twice`)
 	p.fill("headers", "")
 	p.click("", "Publish")
-	p.see("dialog [role=alert]", `"7y"`, `such as "90s"`)
+	p.see("dialog [role=alert]", `“Delay” is "7y"`, "a number of seconds", `such as "90s"`)
 	p.fill("delay_ms", "7d"+kb.Enter)
 	p.see(".messages", "due in 7 d")
 

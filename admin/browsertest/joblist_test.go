@@ -18,7 +18,6 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/resizetest"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -114,16 +113,25 @@ func TestAQueueShowsTheSameList(t *testing.T) {
 	p.listed("bounced-1 unsent-0")
 }
 
-// The engine lacks the feature that a search for jobs needs, like a cluster with an old member.
+// The broker answers as that of a client does whose server cannot search jobs.
 func TestAQueueIsListedWithoutTheSearchForJobs(t *testing.T) {
-	s := newSite(t, bourse.Options{Engine: resizetest.New(t), Logger: slog.New(slog.DiscardHandler)})
+	s := newSite(t, bourse.Options{Logger: slog.New(slog.DiscardHandler)})
+	s.intercept(func(w http.ResponseWriter, r *http.Request) bool {
+		if !strings.Contains(r.URL.Path, "/job-records") {
+			return false
+		}
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(http.StatusNotImplemented)
+		fmt.Fprint(w, `{"error":{"type":"unsupported","message":"the server is too old"}}`)
+		return true
+	})
 	s.declare(bourse.Queue{Name: "q"})
 	s.kill("q", "no address", jobs("dead", 2)...)
 	s.put("q", jobs("due", 52)...)
 	s.take("q")
 	s.put("q", delayed(time.Hour, jobs("later", 3))...)
 	p := s.open("#/jobs")
-	p.see("main [role=alert]", "needs the feature")
+	p.see("main [role=alert]", "too old")
 	p.visit(queueAddress("q"))
 	p.see(".pills", "All 55 Scheduled 3 Waiting 51 Running 1")
 	p.click("", "Next")

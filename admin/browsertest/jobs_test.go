@@ -112,6 +112,7 @@ func TestFormsForJobs(t *testing.T) {
 	for _, told := range []string{"Published j.", "j is a duplicate"} {
 		p.click("", "Publish")
 		p.fill("kind", `wel"come`)
+		p.fill("body", "{}")
 		p.fill("headers", `{"tenant": "acme"}`)
 		p.fill("message_id", "j")
 		p.fill("max_retries", "0"+kb.Enter)

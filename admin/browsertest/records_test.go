@@ -92,7 +92,7 @@ func TestWhyDidItFailYesterday(t *testing.T) {
 	p.clickOn(`test.$("summary")`)
 	p.refresh()
 	p.see(".attempts details", "records_test.go")
-	equal(t, "reads of the record", p.asked("job-records"), searches+1)
+	equal(t, "reads of the record", p.asked("job-records"), searches+2) // by its seq, and by its ID
 	p.inspect("record-done", "desk")
 
 	p.visit("#/jobs?state=dead")

@@ -1,6 +1,7 @@
 // Runs in each tab before the page does: what the tests use to find things as a user finds them.
 window.test = {
   requests: 0, // that are under way
+  changes: 0, // requests other than GET, so far
   hash: location.hash, // the latest of which the web UI was told
   $: (selector) => document.querySelector(selector),
   all: (selector) => [...document.querySelectorAll(selector)],
@@ -25,6 +26,7 @@ window.test = {
     if (!element.contains(document.elementFromPoint(...point))) return null;
     test.target = element;
     test.hit = false;
+    test.point = point;
     return point;
   },
 
@@ -53,8 +55,15 @@ window.test = {
 // A click changes the address at once, but its event comes later. Until then the buttons are those of the view that was left.
 for (const name of ["hashchange", "addressreplaced"]) addEventListener(name, () => (test.hash = location.hash));
 
-// A refresh may move the target between aim and click. Such a click does nothing, and the test aims again.
-addEventListener("click", (event) => {
+// The page of a job shortens its address without an event.
+history.replaceState = (state, title, url) => {
+  History.prototype.replaceState.call(history, state, title, url);
+  if (url) test.hash = location.hash;
+};
+
+// A refresh may move the target between aim and click. Such a click does nothing, and the test aims again. So it does if the web UI
+// takes it for the second half of a double click, which then never reaches the document.
+document.addEventListener("click", (event) => {
   if (!test.target) return;
   test.hit = test.target.contains(event.target);
   test.target = null;
@@ -68,6 +77,7 @@ addEventListener("click", (event) => {
   window.fetch = async (url, options) => {
     const reads = options.method === "GET" ? 1 : 0;
     test.requests += reads;
+    test.changes += 1 - reads;
     try {
       const response = await fetch(url, options);
       await response.clone().arrayBuffer();

@@ -293,7 +293,9 @@ func (p *tab) visit(fragment string) {
 	p.t.Helper()
 	eval[chromedp.Void](p, script(`new Promise((done) => {
 		addEventListener("hashchange", () => done(), {once: true});
+		const before = location.href;
 		location.hash = %s;
+		if (location.href === before) dispatchEvent(new Event("hashchange"));
 	})`, fragment))
 	p.until("test.settled()")
 }

@@ -24,6 +24,6 @@ export function go(view, params, { replace = false } = {}) {
     location.hash = href(view, params);
     return;
   }
-  history.replaceState(null, "", new URL(href(view, params), location.href));
+  history.replaceState(null, "", href(view, params)); // not with location.href, which lacks a login that the page's URL has
   dispatchEvent(new Event("addressreplaced"));
 }

@@ -19,7 +19,11 @@ export class Failure extends Error {
   }
 
   get gone() {
-    return this.type === "not_found" || this.type === "queue_gone";
+    return ["not_found", "queue_gone", "no_exchange"].includes(this.type);
+  }
+
+  get offline() {
+    return ["connection", "foreign", "closed", "disconnected"].includes(this.type);
   }
 }
 

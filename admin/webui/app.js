@@ -10,6 +10,7 @@ import { get, root } from "./api.js";
 import { chartRange } from "./chart.js";
 import { closeDialog } from "./dialog.js";
 import { h, render } from "./dom.js";
+import { ignoreDoubleClicks } from "./doubleclick.js";
 import { text, timeOfDay, visible } from "./format.js";
 import { empty, heading } from "./parts.js";
 import { session } from "./session.js";
@@ -64,6 +65,7 @@ function open({ resetForms }) {
   const left = new AbortController();
   const subject = JSON.stringify([view, params.name, params.ref, params.job, params.seq, params.flow]);
   visit = { section, subject, left, resetForms, view: open(params, left.signal), loadedAt: null, failure: null };
+  if (params.ref) visit.section = "queues"; // for a job that the page of its queue has led to
   if (params.flow) visit.section = "flows"; // also for the job of a step
   if (subject !== shownSubject) closeDialog();
   main.ariaBusy = "true";
@@ -80,7 +82,9 @@ async function refresh() {
   v.loading = true;
   try {
     const { view } = current();
+    const start = performance.now();
     session.overview = await get("overview", { range: view === "" ? chartRange() : null }, v.left.signal);
+    session.roundTrip = performance.now() - start;
     await v.view.load();
     v.loadedAt = new Date();
     v.failure = null;
@@ -138,7 +142,7 @@ function redraw() {
 }
 
 function missing(message) {
-  const list = visit.section === "flows" ? "flows" : "queues";
+  const list = ["flows", "exchanges"].includes(visit.section) ? visit.section : "queues";
   return [heading("Not found"), empty(text(message), ["It may have been deleted. ",
     h("a", { href: href(list) }, `See all ${list}`), "."])];
 }
@@ -160,7 +164,8 @@ function drawFrame() {
     vhostMenu(session.overview?.vhosts ?? []),
     session.overview?.read_only && h("span.badge", { title: "This web UI is configured as read-only" }, "Read-only"),
     h("button.plain", { id: "live", title: live ? "Stop refreshing" : "Refresh every two seconds", onclick: toggleLive },
-      h("span.dot", { class: broken ? "error" : live && "good" }), !live ? "Frozen" : broken ? "Offline" : "Live"),
+      h("span.dot", { class: broken ? "error" : live && "good" }),
+      !live ? "Frozen" : !broken ? "Live" : failure.offline ? "Offline" : "Error"),
     themeButton(drawFrame),
   ]);
 
@@ -195,6 +200,7 @@ function toggleLive() {
 session.redraw = redraw;
 session.reload = refresh;
 
+ignoreDoubleClicks();
 history.scrollRestoration = "manual";
 addEventListener("hashchange", () => open({ resetForms: true }));
 addEventListener("addressreplaced", () => open({ resetForms: false }));

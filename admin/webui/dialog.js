@@ -19,13 +19,15 @@ export const closeDialog = () => dialog.close();
 //   title, content, confirm   what it says, and the label of its button; without confirm it can only be closed
 //   fields                    each {name, label, hint, value, choices, lines} and attributes of an input
 //   danger                    the action destroys something, so the focus starts on the way out
-//   run(values)               the action; it returns what to tell. If it throws, the dialog stays and shows why.
+//   run(values, warn)         the action; it returns what to tell. If it throws, the dialog stays and shows why.
+//                             warn(field, message) throws, unless the user has confirmed these values after that warning.
 //   alternative               {label, run}: a second destructive action, which Enter in a field never starts
 // ask returns {signal, update}: the signal ends when the dialog is closed, and update changes the question.
 export function ask(question) {
   asking?.abort();
   const { signal } = (asking = new AbortController());
   const key = ++serial;
+  const warned = new Set();
 
   function update(changes) {
     if (signal.aborted) return;
@@ -34,23 +36,30 @@ export function ask(question) {
       h("h2", { id: "dialog-title" }, title),
       content && h("div.content", { "aria-live": "polite" }, content),
       fields.length > 0 && h("div.fields", null, fields.map((f) => field(f, failure))),
-      failure && h("p.banner.error", { id: "dialog-error", role: "alert" }, text(failure.message)),
+      failure && h("p.banner.error", { id: "dialog-error", role: "alert" }, text(inWords(failure, fields))),
       h("div.buttons", null,
         alternative && h("button.danger.aside", {
           key: "alternative", type: "button", "aria-disabled": busy && "true", onclick: (event) => submit(event.target.form, alternative),
         }, alternative.label),
         h("button", { key: "close", type: "button", autofocus: danger, onclick: closeDialog }, confirm ? "Back" : "Close"),
-        confirm && h("button", { key: "confirm", class: danger ? "danger solid" : "primary", "aria-disabled": busy && "true" }, confirm))));
+        confirm && h("button", { key: "confirm", class: danger ? "danger solid" : "primary", "aria-disabled": busy && "true" },
+          confirm, failure?.type === "warning" && " anyway"))));
   }
 
   async function submit(form, action = question.confirm && question) {
     if (question.busy || !action) return;
     const values = Object.fromEntries([...form.elements].filter((e) => e.name).map((e) => [e.name, e.value]));
+    function warn(field, message) {
+      const warning = JSON.stringify([message, values]);
+      if (warned.has(warning)) return;
+      warned.add(warning);
+      throw new Failure({ type: "warning", field, message });
+    }
     update({ busy: true, failure: null });
     try {
       const broken = Object.keys(values).find((name) => !values[name].isWellFormed());
       if (broken) throw invalid(broken, "The text has half of a surrogate pair. Was it truncated inside an emoji?");
-      const told = await action.run(values);
+      const told = await action.run(values, warn);
       if (!signal.aborted) closeDialog();
       if (told) notify(told);
     } catch (failure) {
@@ -64,6 +73,14 @@ export function ask(question) {
   update();
   if (!dialog.open) dialog.showModal();
   return { signal, update };
+}
+
+// inWords adapts an error of the API to the form, whose fields have labels and whose durations are seconds.
+function inWords({ field, message }, fields) {
+  const label = fields.find(({ name }) => name === field?.split(".")[0])?.label;
+  if (!label) return message;
+  return message.replace(/^[\w.]+/, (word) => (word.endsWith(field) ? `“${label}”` : word))
+    .replace("is a JSON string ", "is ").replace("a number of milliseconds", "a number of seconds");
 }
 
 function field({ label, hint, value, choices, lines, half, ...attributes }, failure) {
@@ -90,6 +107,15 @@ export function wholeNumber(field, typed) {
 export function durationOf(typed) {
   const trimmed = typed.trim();
   return /^[\d.]+$/.test(trimmed) ? `${trimmed}s` : trimmed || undefined;
+}
+
+// warnUnlessJSON is for the field "body" of a job. It does not refuse, since a kind may have another codec.
+export function warnUnlessJSON(body, warn) {
+  try {
+    JSON.parse(body);
+  } catch (error) {
+    warn("body", `The body is not JSON: ${error.message}. A handler that expects JSON will reject the job.`);
+  }
 }
 
 // parseHeaders returns the object that was typed into the field "headers".

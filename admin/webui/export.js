@@ -1,5 +1,6 @@
 // Data that leaves the web UI: the clipboard, downloads, and lists of jobs as CSV.
 
+import { attemptsInList } from "./attempts.js";
 import { lastError, plural } from "./format.js";
 import { findJobs } from "./search.js";
 
@@ -34,16 +35,19 @@ function cell(value) {
   return `"${safe.replaceAll('"', '""')}"`;
 }
 
+// A job that was replayed keeps its deaths.
+const ifDead = (value) => (m) => (m.state === "dead" ? value(m) : null);
+
 const columns = {
   message_id: (m) => m.message_id,
   state: (m) => m.state,
   enqueued_at: (m) => m.enqueued_at,
   exchange: (m) => m.exchange,
   routing_key: (m) => m.routing_key,
-  deliveries: (m) => m.deliveries ?? 0,
-  died_in: (m) => m.deaths?.[0].queue,
-  reason: (m) => m.reason ?? m.deaths?.[0].reason,
-  note: (m) => (m.reason ? lastError(m) : m.deaths?.[0].note),
+  deliveries: (m) => Math.max(m.deliveries ?? 0, attemptsInList(m)),
+  died_in: ifDead((m) => m.died_in ?? m.queue),
+  reason: ifDead((m) => m.reason),
+  note: ifDead(lastError),
   headers: (m) => m.headers && JSON.stringify(m.headers),
   body_size: (m) => m.body_size,
   body_truncated: (m) => m.body_truncated ?? false,
@@ -53,6 +57,9 @@ const columns = {
   last_error: lastError,
   kind: (m) => m.kind,
   queue: (m) => m.queue,
+  attempts: attemptsInList,
+  due: (m) => m.due ?? m.ready_at,
+  tenant: (m) => m.group_id,
 };
 
 // exportJobs downloads the jobs that match, and returns what to tell.

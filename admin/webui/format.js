@@ -5,9 +5,11 @@ import { h } from "./dom.js";
 // Characters that are invisible, or that reorder their neighbours. The two joiners stay: emoji and several scripts need them.
 const hidden = /(?![\u200c\u200d])[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu;
 
+const codeOf = (c) => `‹U+${c.codePointAt(0).toString(16).toUpperCase().padStart(4, "0")}›`;
+
 // visible replaces each hidden character with its code, such as ‹U+202E›.
 export function visible(string) {
-  return string.replace(hidden, (c) => `‹U+${c.codePointAt(0).toString(16).toUpperCase().padStart(4, "0")}›`);
+  return string.replace(hidden, codeOf);
 }
 
 // visibleLines is visible for a text that keeps its line breaks and tabs.
@@ -15,9 +17,9 @@ export function visibleLines(string) {
   return string.replaceAll("\r\n", "\n").replace(/[^\n\t]+/g, visible);
 }
 
-// text shows what a user has named or published. Its writing direction ends where it ends.
+// text shows what a user has named or published. Its writing direction ends where it ends. Spaces alone would leave a blank.
 export function text(string) {
-  return h("bdi", null, visible(String(string)));
+  return h("bdi", null, visible(String(string)).replace(/^\s+$/, (spaces) => Array.from(spaces, codeOf).join("")));
 }
 
 // readableJSON decodes the escapes that JSON does not need: Go writes & as \u0026, and Python ü as \u00fc. A hidden character keeps its

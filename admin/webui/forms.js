@@ -2,18 +2,26 @@
 
 import { go } from "./address.js";
 import { get, send } from "./api.js";
-import { ask, durationOf, invalid, wholeNumber, withHeaders } from "./dialog.js";
+import { dependentsOfExchange, dependentsOfQueue } from "./dependents.js";
+import { ask, durationOf, invalid, warnUnlessJSON, wholeNumber, withHeaders } from "./dialog.js";
 import { h } from "./dom.js";
 import { moment, plural, text } from "./format.js";
 import { findImpact, impactWarning } from "./impact.js";
 import { notifyFailure } from "./notifications.js";
+import { jobLink } from "./parts.js";
 import { session } from "./session.js";
 import { suspendedWarning } from "./timeline.js";
 
+const parked = "bourse.parked";
 const nameField = { name: "name", label: "Name", required: true };
 const headersField = { name: "headers", label: "Headers, as JSON", lines: 2, placeholder: '{"tenant": "acme"}' };
-const numberField = (name, label, placeholder) => ({ name, label, placeholder, type: "number", min: 0, half: true });
+const numberField = (name, label, placeholder, min = 0) => ({ name, label, placeholder, type: "number", min, half: true });
 const durationField = (name, label, placeholder) => ({ name, label, placeholder, hint: "Seconds, or e.g. 15m, 2h, 7d.", half: true });
+
+// Spaces around a name cannot be seen, and no program would use them.
+function refuseSpaces(field, name) {
+  if (name !== name.trim()) throw invalid(field, "A name cannot begin or end with a space.");
+}
 
 export const replicaChoices = [["1", "1: the loss of a disk loses messages"], ["3", "3"], ["5", "5"]];
 
@@ -32,7 +40,8 @@ export function askToPublish({ queue, exchange }) {
       durationField("delay_ms", "Delay", "None"),
       numberField("priority", "Priority", "0"),
     ],
-    async run({ routing_key, kind, body, headers, message_id, max_retries, delay_ms, priority }) {
+    async run({ routing_key, kind, body, headers, message_id, max_retries, delay_ms, priority }, warn) {
+      if (kind) warnUnlessJSON(body, warn);
       const message = {
         body, message_id, max_retries: wholeNumber("max_retries", max_retries), delay_ms: durationOf(delay_ms),
         priority: wholeNumber("priority", priority),
@@ -40,7 +49,7 @@ export function askToPublish({ queue, exchange }) {
       const answer = queue
         ? await send("POST", "queues/-/messages", { name: queue }, withHeaders(message, headers, kind))
         : await send("POST", "publish", {}, withHeaders({ ...message, exchange, routing_key, mandatory: true }, headers, kind));
-      const id = text(answer.message_id);
+      const id = jobLink(queue, answer.message_id);
       return answer.duplicate ? [id, " is a duplicate, so no message was added."] : ["Published ", id, "."];
     },
   });
@@ -53,19 +62,25 @@ export function askForQueue() {
     fields: [
       nameField,
       numberField("max_retries", "Retries", "Default"),
-      numberField("max_length", "Max messages", "No limit"),
+      numberField("max_length", "Max messages", "No limit", 1),
       durationField("message_ttl_ms", "Message TTL", "No limit"),
-      { name: "dead_letter_routing_key", label: "Dead-letter queue", placeholder: "bourse.parked", half: true },
+      {
+        name: "dead_letter_routing_key", label: "Dead-letter queue", placeholder: parked, half: true,
+        hint: "Also keeps what outlives this TTL.",
+      },
       durationField("status", "Keep job statuses for", "Not kept"),
-      numberField("concurrency", "Concurrency limit", "No limit"),
+      numberField("concurrency", "Concurrency limit", "No limit", 1),
       session.overview?.cluster?.replicas > 0 && { name: "replicas", label: "Replicas", choices: [["", "Default"], ...replicaChoices] },
     ].filter(Boolean),
     async run({ name, max_retries, max_length, message_ttl_ms, dead_letter_routing_key, status, concurrency, replicas }) {
+      refuseSpaces("name", name);
+      refuseSpaces("dead_letter_routing_key", dead_letter_routing_key);
       await send("PUT", "queues/-", { name }, {
         max_retries: wholeNumber("max_retries", max_retries),
         max_length: wholeNumber("max_length", max_length),
         message_ttl_ms: durationOf(message_ttl_ms),
-        dead_letter_routing_key: dead_letter_routing_key || undefined,
+        // A queue keeps expired messages only if it names its target. Without a TTL it names none, and so matches a plain declaration.
+        dead_letter_routing_key: dead_letter_routing_key || (durationOf(message_ttl_ms) && parked),
         status: durationOf(status) && { window_ms: durationOf(status), list: true },
         concurrency: wholeNumber("concurrency", concurrency),
         replicas: wholeNumber("replicas", replicas),
@@ -83,6 +98,7 @@ export function askForExchange() {
     confirm: "Declare",
     fields: [nameField, { name: "type", label: "Type", choices }],
     async run({ name, type }) {
+      refuseSpaces("name", name);
       await send("PUT", "exchanges/-", { name }, { type });
       go("exchange", { name });
       return ["Declared ", text(name), "."];
@@ -130,12 +146,15 @@ export function askToReschedule(id, path, params) {
       { name: "deliver_at", label: "Or at", type: "datetime-local", max: "2261-12-31T23:59", hint: "In your time zone.", half: true },
     ],
     confirm: "Reschedule",
-    async run(typed) {
+    async run(typed, warn) {
       const delay_ms = durationOf(typed.delay_ms);
       if (!delay_ms === !typed.deliver_at) throw invalid("delay_ms", "Fill in one of the two fields.");
       const request = delay_ms ? { delay_ms } : { deliver_at: new Date(typed.deliver_at).toISOString() };
+      if (!delay_ms && new Date(typed.deliver_at) < new Date((await get("overview")).now)) {
+        warn("deliver_at", "That time is in the past, so the job would run at once.");
+      }
       const { due } = await send("POST", `${path}/reschedule`, params, request);
-      return [text(id), " is due ", moment(due, session.overview.now)];
+      return [jobLink(params.name, id), " is due ", moment(due, session.overview.now)];
     },
   });
 }
@@ -162,17 +181,20 @@ async function askToDelete({ title, confirm, look, effect, warning, hasGrown, ru
     const now = await look();
     if (warned || !hasGrown(seen, now)) return run(warned ? null : now);
     warned = true;
-    update({ content: [h("p", null, effect(now)), warning?.(now)] });
+    update({ content: [h("p", null, effect(now)), warning(now)] });
     throw invalid("", "More was added while this dialog was open, so nothing was deleted. Confirm again to delete it anyway.");
-  }, warning?.(seen));
+  }, warning(seen));
 }
 
 export function askToDeleteQueue(name) {
-  askToDelete({
+  return askToDelete({
     title: ["Delete the queue ", text(name), "?"],
     confirm: "Delete queue",
-    look: async () => ({ impact: await findImpact(name, { scope: "queue" }), ...(await get("queues/-", { name })).queue }),
-    warning: ({ impact, suspended }) => [suspendedWarning(suspended), impactWarning(impact)],
+    async look() {
+      const [impact, dependents] = await Promise.all([findImpact(name, { scope: "queue" }), dependentsOfQueue(name)]);
+      return { impact, dependents, ...(await get("queues/-", { name })).queue };
+    },
+    warning: ({ impact, dependents, suspended }) => [suspendedWarning(suspended), impactWarning(impact), dependents],
     effect: ({ messages, consumers, stale }) => (stale
       ? "It is permanently deleted, with its bindings and all its messages. Their number is unknown, since its figures are stale."
       : `It is permanently deleted, with ${plural(messages, "message")} and its bindings. It has ${plural(consumers, "consumer")}.`),
@@ -189,10 +211,11 @@ export function askToDeleteQueue(name) {
 }
 
 export function askToDeleteExchange(name) {
-  askToDelete({
+  return askToDelete({
     title: ["Delete the exchange ", text(name), "?"],
     confirm: "Delete exchange",
-    look: () => get("bindings", { exchange: name, limit: 10000 }),
+    look: async () => ({ dependents: await dependentsOfExchange(name), ...await get("bindings", { exchange: name, limit: 10000 }) }),
+    warning: ({ dependents }) => dependents,
     effect: ({ total }) => `It is removed with ${plural(total, "binding")}. Publishes to it will fail. Queues keep their messages.`,
     hasGrown(seen, now) {
       const known = new Set(seen.bindings.map((binding) => JSON.stringify(binding)));

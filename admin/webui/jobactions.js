@@ -43,7 +43,8 @@ function messageButtons({ queue: name, live: message, body, dead }, left) {
     const { orphans } = await send("POST", `${path}/replay`, { name, ...orphanParams(runOrphan) });
     if (orphans) return "The job was not replayed, since its flow has just stopped waiting for it.";
     left();
-    return ["Replayed ", text(message.message_id), " to ", queueLink(message.deaths[0].queue), "."];
+    const [{ queue }] = message.deaths;
+    return ["Replayed ", jobLink(queue, message.message_id), " to ", queueLink(queue), "."];
   }
 
   const askToReplayOrphan = () => ask({
@@ -119,7 +120,7 @@ function askToErase({ id, queue }) {
     async run() {
       await send("DELETE", "job-records/-", { job: id, queue });
       go("jobs", { queue });
-      return ["Erased ", text(id), "."];
+      return "Erased the job.";
     },
   });
 }

@@ -42,8 +42,10 @@ export function filterOf(params, { deadLetters } = {}) {
   return { ...Object.fromEntries(givenIn(params).map(({ name }) => [name, params[name]])), ...translated.get(params.state) };
 }
 
+const severalStates = new Map([["delayed", ["scheduled", "retrying"]], ["failed", ["retrying", "dead"]]]);
+
 // statesOf returns the states that a filter asks for. It is empty if any will do.
-export const statesOf = ({ state }) => (state === "delayed" ? ["scheduled", "retrying"] : state ? [state] : []);
+export const statesOf = ({ state }) => severalStates.get(state) ?? (state ? [state] : []);
 
 // scopeOf is the filter for the page of a queue or of a shard.
 export function scopeOf(name) {

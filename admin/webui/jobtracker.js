@@ -5,6 +5,7 @@ import { get, messagePath } from "./api.js";
 import { Body, bytesOf } from "./body.js";
 import { replayable } from "./messages.js";
 import { session } from "./session.js";
+import { homeOf } from "./states.js";
 
 const mostRefreshed = 64 << 10; // a larger body is read once, and again after a change by this page
 const largestValue = 1 << 20; // of a result, a step or a signal
@@ -39,7 +40,7 @@ export class JobTracker {
   #shownResult;
 
   // The address has the queue "name", and the ID "job" or the "ref" of a message. "seq" tells apart the jobs of one ID, in the queue "in"
-  // for a dead letter. "flow" and "step" name a step.
+  // for a dead letter. "flow" and "step" name a step. With only an ID, all queues are searched.
   constructor(address, signal) {
     this.#address = address;
     this.#signal = signal;
@@ -49,6 +50,10 @@ export class JobTracker {
 
   get id() {
     return this.message?.message_id ?? this.#address.job ?? "";
+  }
+
+  get home() {
+    return this.record ? homeOf(this.record) : this.#address.name;
   }
 
   // live is the message while it is in its queue.
@@ -68,7 +73,7 @@ export class JobTracker {
 
   // isJob is false for a plain message, which has a body and no arguments.
   get isJob() {
-    return Boolean(this.#address.job || this.message?.kind || this.record?.attempts || this.keepsHistory || this.settings?.status);
+    return Boolean(!this.message || this.message.kind || this.record?.attempts || this.keepsHistory || this.settings?.status);
   }
 
   get keepsHistory() {
@@ -86,9 +91,9 @@ export class JobTracker {
   }
 
   async load() {
-    const { name, flow } = this.#address;
-    if (flow) await this.#readStep();
-    if (flow && !name) return; // the queue of the step was deleted
+    if (this.#address.flow) await this.#readStep();
+    else if (!this.#address.name) await this.#findQueue();
+    if (!this.#address.name) return; // no queue has the job, or that of the step was deleted
     this.settings ??= await this.#readSettings();
     if (!this.searching) await this.#readMessage();
     await this.#readStatus();
@@ -101,6 +106,13 @@ export class JobTracker {
     await (live ? search : Promise.race([search, new Promise((resolve) => setTimeout(resolve, quickSearch))]));
   }
 
+  // isFoundByID says whether the queue and the ID alone lead to this job, and not to another one with its ID.
+  async isFoundByID() {
+    const { queue, seq } = this.record;
+    const found = await this.#get("job-records/-", { job: this.id, queue: this.home, preview: 0 }).catch(() => null);
+    return found?.queue === queue && found.seq === seq;
+  }
+
   // valueOf returns a value of the journal that is too large for the timeline.
   async valueOf({ kind, name, at }) {
     const { journal } = await this.#get("job-records/-", { ...this.exactly, preview: largestValue });
@@ -111,6 +123,13 @@ export class JobTracker {
 
   #get(path, params) {
     return get(path, params, this.#signal);
+  }
+
+  async #findQueue() {
+    const record = await unlessGone(this.#get("job-records/-", { job: this.id, preview: 0 }));
+    if (!record) return;
+    this.queue = homeOf(record);
+    this.#address = { ...this.#address, name: this.queue };
   }
 
   // A dead letter outlives the queue in which it has died, and a user may read only one of the two queues.
@@ -179,7 +198,7 @@ export class JobTracker {
     const same = exactly.seq && !superseded && await find(exactly);
     if (same || live) return same || this.record;
     const ended = ["done", "cancelled", "skipped"].includes((status ?? step)?.state);
-    if (!this.isJob || step?.state === "waiting" || (ended && !this.keepsHistory)) return null;
+    if (step?.state === "waiting" || (ended && !this.keepsHistory)) return null;
     const found = await find({ job: this.id, queue: this.record?.died_in ?? this.#address.name });
     return !this.#pinned || found?.deaths ? found : null; // only a death or a replay gives a job another seq
   }

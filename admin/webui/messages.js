@@ -72,6 +72,7 @@ export class MessageSource {
     };
     const narrowing = new Map([
       ["scheduled", delayed("scheduled", "released", "suspended")], ["retrying", delayed("retrying")],
+      ["retrying,dead", delayed("retrying")], // its dead letters are in another queue
       ["scheduled,retrying", { state: ["delayed"], died }], ["waiting", { state: ["ready"], died }], ["running", { state: ["unacked"] }],
       ["dead", this.#holdsDeadLetters && !this.#dying ? { state: queued, died: true } : { state: ["dying"] }],
     ]).get(states.join());

@@ -19,9 +19,20 @@ export function panel(title, content, { actions, style, key = title } = {}) {
     content);
 }
 
-// change is a button that changes the broker. A read-only web UI has none.
-export function change(label, onclick, style) {
-  return session.writable && h("button", { key: label, class: style, type: "button", onclick }, label);
+const busy = new WeakSet(); // the buttons whose action is under way
+
+// change is a button that changes the broker. A read-only web UI has none. With a key it keeps the focus when its label changes.
+export function change(label, action, style, key = label) {
+  async function onclick({ currentTarget: button }) {
+    if (busy.has(button)) return;
+    busy.add(button);
+    try {
+      await action();
+    } finally {
+      busy.delete(button);
+    }
+  }
+  return session.writable && h("button", { key, class: style, type: "button", onclick }, label);
 }
 
 // empty says that there is nothing, and what to do next.
@@ -34,6 +45,8 @@ export const badge = (content, tone) => h("span.badge", { class: tone }, content
 export const count = (n, format = number) => (n ? format(n) : h("span.quiet.zero", null, "0"));
 export const queueLink = (name, params) => h("a", { href: href("queue", { name, ...params }) }, text(name));
 export const shardLink = (name) => h("a", { href: href("queue", { name }), title: visible(name) }, name.split(".").at(-1));
+
+// jobLink takes the queue to which the job belongs. Without one, the page of the job searches all queues.
 export const jobLink = (name, job, label = text(job)) => h("a", { href: href("job", { name, job }) }, label);
 
 // kindLink narrows the list that params describe to one kind.
@@ -42,7 +55,7 @@ export const kindLink = (kind, params) =>
 
 export const exchangeLink = (name) => (name ? h("a", { href: href("exchange", { name }) }, text(name)) : quiet("(default)"));
 
-// outdated stands beside the result of a search that does not follow its queue, see search.js.
+// outdated stands beside the result of a search that is behind its queue, see search.js.
 export function outdated(since) {
   return [quiet(` Jobs have changed since ${since}. `), h("button.plain", { onclick: () => session.changed() }, "Search again")];
 }

@@ -5,6 +5,7 @@ import { ask } from "./dialog.js";
 import { h } from "./dom.js";
 import { text } from "./format.js";
 import { change } from "./parts.js";
+import { flowLink, stepLink } from "./states.js";
 
 // retryButton is there for a flow that has failed or waits for a replay. If the job of a step is gone, the dialog shows the refusal.
 export function retryButton({ id, recoverable, attention, reason, timeout_ms }) {
@@ -15,7 +16,7 @@ export function retryButton({ id, recoverable, attention, reason, timeout_ms }) 
     confirm: "Retry flow",
     async run() {
       await send("POST", "flows/-/retry", { flow: id });
-      return ["Retrying the flow ", text(id), "."];
+      return ["Retrying the flow ", flowLink(id), "."];
     },
   }), "primary");
 }
@@ -29,7 +30,7 @@ export function giveUpButton({ id, attention }) {
     danger: true,
     async run() {
       await send("POST", "flows/-/cancel", { flow: id });
-      return ["Gave up the flow ", text(id), "."];
+      return ["Gave up the flow ", flowLink(id), "."];
     },
   }), "danger");
 }
@@ -49,7 +50,7 @@ export function skipButton(flow, step) {
     danger: true,
     async run() {
       await send("POST", "flows/-/skip", { flow: flow.id, step: step.name });
-      return ["Skipped the step ", text(step.name), "."];
+      return ["Skipped the step ", stepLink(flow.id, step), "."];
     },
   }));
 }

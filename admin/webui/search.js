@@ -6,10 +6,9 @@ import { queryOf } from "./jobfilter.js";
 import { isRef, MessageSource, orMessages } from "./messages.js";
 import { session } from "./session.js";
 
-const mostRepeated = 2000; // a search that has read more jobs is repeated only on request
-const restFactor = 50, longestRest = 10e3; // one that has read fewer rests for fifty times as long as it took, up to ten seconds
+const restFactor = 20, longestRest = 30e3; // a search rests for twenty times as long as the broker took, up to half a minute
 
-// Search keeps the result of find, an async function whose result has the number "scanned".
+// Search keeps the result of find, an async function. If that result has "long", the search is repeated only on request.
 export class Search {
   result = null;
   failure = null;
@@ -23,23 +22,19 @@ export class Search {
     this.#find = find;
   }
 
-  // outdated says that the queue has changed, and that the search will not run again by itself.
+  // outdated says that the queue has changed, and that the search is not running again yet.
   get outdated() {
-    return !this.running && this.#version !== this.#last.version && this.result?.scanned > mostRepeated;
+    return !this.running && this.#version !== this.#last.version;
   }
 
-  // update runs the search if it is due. version is any value that differs when the queue has changed. It waits for a quick search, so
-  // that the view appears whole. A slow one draws the view when it ends.
-  async update(version) {
+  // update runs the search if it is due. version is any value that differs when the queue has changed. With volatile, the result may have
+  // changed although the version is the same. It waits for a quick search, so that the view appears whole. A slow one draws the view when
+  // it ends.
+  async update(version, volatile) {
     this.#version = version;
-    const changed = version !== this.#last.version && !this.outdated;
-    const due = this.#last.changes !== session.changes || ((changed || this.failure) && performance.now() >= this.#restUntil);
+    const repeat = this.failure || ((this.outdated || volatile) && !this.result?.long);
+    const due = this.#last.changes !== session.changes || (repeat && performance.now() >= this.#restUntil);
     if (due && !this.running) await Promise.race([this.run(), new Promise((resolve) => setTimeout(resolve, 300))]);
-  }
-
-  // expire makes the next update repeat a small search, even if the version is the same.
-  expire() {
-    if (this.result?.scanned <= mostRepeated) this.#last.version = null;
   }
 
   async run() {
@@ -53,7 +48,8 @@ export class Search {
       this.failure = error;
     }
     this.running = false;
-    this.#restUntil = performance.now() + Math.min(longestRest, restFactor * (performance.now() - start));
+    const work = performance.now() - start - session.roundTrip; // the time on the network costs the broker nothing
+    this.#restUntil = performance.now() + Math.min(longestRest, restFactor * work);
     session.redraw();
   }
 }

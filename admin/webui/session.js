@@ -2,6 +2,7 @@
 
 export const session = {
   overview: null, // the latest answer of GET overview
+  roundTrip: 0, // how many milliseconds that answer took
   changes: 0, // how many changes this tab has made; each invalidates every search
   list: null, // the parameters of the queue's list of jobs that was open last
   redraw() {}, // draws the view from what it has loaded

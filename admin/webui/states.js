@@ -30,10 +30,14 @@ export const flowLink = (flow) => h("a", { href: href("flow", { flow }) }, text(
 
 // stepAddress is the view of a step's job. That also asks the flow, which knows the step before and after its time in the queue.
 export const stepAddress = (flow, { name, queue, message_id }) => href("job", { name: queue, job: message_id, flow, step: name });
+export const stepLink = (flow, step, label = text(step.name)) => h("a", { href: stepAddress(flow, step) }, label);
 
-// recordAddress is the page of exactly this job, which opens without a search.
-export const recordAddress = ({ queue, died_in, message_id, seq }) =>
-  href("job", { name: died_in ?? queue, job: message_id, seq, in: died_in && queue });
+// homeOf is the queue to which a job belongs, also while it is a dead letter.
+export const homeOf = (job) => job.died_in ?? job.queue;
+
+// recordAddress is the page of a job. Its queue and its ID are its address in all states. The rest tells it from other jobs with that ID.
+export const recordAddress = (job, ref) =>
+  href("job", { name: homeOf(job), job: job.message_id, seq: job.seq, in: job.died_in && job.queue, ref });
 
 // deadLettersOf is the list of a flow's dead letters in a queue.
 export const deadLettersOf = (flow, queue) => href("queue", { name: queue, header: `bourse.flow=${flow}` });

@@ -7,7 +7,7 @@ import { h } from "./dom.js";
 import { download } from "./export.js";
 import { bytes, moment, number, plural, readableJSON, relative, text } from "./format.js";
 import { attempt, perform } from "./notifications.js";
-import { badge, change, panel, quiet } from "./parts.js";
+import { badge, change, jobLink, panel, quiet } from "./parts.js";
 import { session } from "./session.js";
 
 const kinds = new Map([
@@ -115,7 +115,7 @@ function askToSignal(queue, job) {
     async run({ signal, value }) {
       // The value is sent as it was typed, and the server checks it. JSON.parse would round integers beyond 2^53.
       await send("POST", "queues/-/jobs/-/signals/-", { name: queue, job: job.message_id, signal }, value);
-      return ["Sent the signal ", text(signal), " to ", text(job.message_id), "."];
+      return ["Sent the signal ", text(signal), " to ", jobLink(queue, job.message_id), "."];
     },
   });
 }

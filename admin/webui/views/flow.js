@@ -10,7 +10,7 @@ import { Graph } from "../graph.js";
 import { badge, change, cursorPager, empty, facts, heading, panel, queueLink, quiet, table, tabs, tiles } from "../parts.js";
 import { giveUpButton, isSkippable, retryButton, skipButton, whyNotRecoverable } from "../recovery.js";
 import { session } from "../session.js";
-import { deadLettersOf, stateBadge, stepAddress } from "../states.js";
+import { deadLettersOf, flowLink, stateBadge, stepLink } from "../states.js";
 import { flowBadges, isHeld, took } from "./flows.js";
 import { outcomeInBrief } from "./job.js";
 
@@ -79,7 +79,7 @@ export function flowView({ flow: id = "", state, after }, signal) {
     danger: true,
     async run() {
       await send("POST", "flows/-/cancel", { flow: id });
-      return ["Cancelled the flow ", text(id), "."];
+      return ["Cancelled the flow ", flowLink(id), "."];
     },
   });
 
@@ -141,8 +141,6 @@ function heldBanner(flow, callbacks) {
     h("span.buttons", null, queues.map((queue) => h("a.button", { key: queue, href: deadLettersOf(id, queue) },
       queues.length > 1 ? text(queue) : "Show the dead letters"))));
 }
-
-const stepLink = (flow, step, label = text(step.name)) => h("a", { href: stepAddress(flow, step) }, label);
 
 // waitsFor says in brief what comes before a step.
 function waitsFor({ after = [], added_by, callback }) {

@@ -20,16 +20,33 @@ import { detailsPanel } from "./jobdetails.js";
 export function jobView(params, signal) {
   const { name = "", ref, flow } = params;
   const job = new JobTracker({ ...params, name }, signal);
-  const left = () => ref && go("queue", session.list?.name === name ? session.list : { name }); // back to the list that has led here
+  const list = params.in ?? name; // with a ref, the page of this queue has led here
+  const left = () => ref && go("queue", session.list?.name === list ? session.list : { name: list });
+  const opened = location.hash;
+  let shortened = Boolean(flow) || Boolean(name && !ref && !params.seq);
+
+  // shorten leaves the address that the job has in all its states, unless that would lead to another job with its ID.
+  async function shorten() {
+    shortened = true;
+    if (!await job.isFoundByID() || signal.aborted || location.hash !== opened) return;
+    history.replaceState(history.state, "", href("job", { name: job.home, job: job.id }));
+  }
+
+  async function load() {
+    await job.load();
+    if (job.record && !shortened) shorten();
+  }
 
   function crumbs() {
     if (flow) return [h("a", { href: href("flows") }, "Flows"), " / ", flowLink(flow)];
-    return [ref ? h("a", { href: href("queues") }, "Queues") : h("a", { href: href("jobs") }, "Jobs"), " / ", queueLink(name)];
+    if (ref) return [h("a", { href: href("queues") }, "Queues"), " / ", queueLink(list)];
+    return [h("a", { href: href("jobs") }, "Jobs"), job.home && [" / ", queueLink(job.home)]];
   }
 
   function unknown() {
     if (job.searching) return panel(null, empty("Searching…", "A long history, or the first lookup in a long queue, takes time."));
-    const why = job.keepsHistory || job.settings?.status ? "The queue has no job with this ID, or no longer remembers how it ended."
+    const why = !job.home ? "No queue has a job with this ID, or remembers how it ended."
+      : job.keepsHistory || job.settings?.status ? "The queue has no job with this ID, or no longer remembers how it ended."
       : "No such job is in the queue or among its dead letters. The queue keeps no status and no history of finished jobs.";
     return !job.failure && panel(null, empty("No such job", why, null,
       h("a.button", { href: href("jobs", { id: job.id }) }, "Search all queues")));
@@ -61,7 +78,7 @@ export function jobView(params, signal) {
     ];
   }
 
-  return { title: flow ? `Step of ${flow}` : `Job in ${name}`, load: () => job.load(), draw };
+  return { title: flow ? `Step of ${flow}` : name ? `Job in ${name}` : "Job", load, draw };
 }
 
 function badges({ live, record, finished, dead }, known) {

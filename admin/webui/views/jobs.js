@@ -32,6 +32,7 @@ const meanings = new Map([
 ]);
 const states = [...meanings.keys()];
 const mostRequests = 4; // for one page; each examines about 250,000 jobs, and may find none
+const mostRepeated = 2000; // a filter that may have to read more jobs is applied again only on request
 const mostCauses = 10;
 
 export function jobsView(params, signal) {
@@ -52,8 +53,7 @@ export function jobList(view, params, signal) {
 
   const whole = () => ({ ...filter, ...scope });
   const link = (changes) => href(view, { name, ...filter, ...changes });
-  const page = new Search(findPage);
-  const counted = new Search(countJobs);
+  const page = new Search(find);
   const causes = new Search(() => summarise(name, narrowing, signal));
   const ticks = new Ticks();
   const drawSearch = searchBox({ link, search, anyQueue: view === "jobs" });
@@ -65,7 +65,7 @@ export function jobList(view, params, signal) {
     return detail?.queue ?? (filter.queue || restricted ? null : { ...messages, dead_letters });
   }
 
-  // The broker does not say how many jobs it has read, so "scanned" is an upper estimate. A filter may have read all that there are.
+  // The broker does not say how many jobs it has read. A filter may have read all that there are.
   function jobsInScope() {
     if (!detail) return Infinity;
     const { queue: { messages, totals }, settings } = detail;
@@ -73,20 +73,32 @@ export function jobList(view, params, signal) {
     return messages + finished + session.overview.dead_letters;
   }
 
-  async function findPage() {
-    const { messages, dead_letters } = session.overview;
-    const { delayed, dead_letters: own } = detail?.queue ?? { ...messages, dead_letters };
-    const ofOthers = !whole().queue ? 0 : dead_letters - (detail ? own : 0);
-    const passed = { scheduled: delayed, retrying: delayed, waiting: own, dead: ofOthers, all: ofOthers }[filter.state ?? "all"] ?? 0;
-    const found = await findJobs(whole(), { after, limit: pageSize, mostRequests }, signal);
-    return { ...found, scanned: narrowed || found.requests > 1 ? jobsInScope() : passed };
+  // find takes the rows, the counts and the statistics together, so that the list never shows old figures beside new ones.
+  async function find() {
+    const known = !narrowed && statistics();
+    const long = narrowed && jobsInScope() > mostRepeated;
+    const ofJobs = () => get("job-records", { ...queryOf(whole()), state: null, count: true }, signal);
+    const [found, counted] = await Promise.all([
+      findJobs(whole(), { after, limit: pageSize, mostRequests }, signal),
+      orMessages(whole(), signal, ofJobs, (source) => source.count(states)).catch((failure) => ({ failure })),
+    ]);
+    // Without a backoff, jobs that keep failing are waiting or running.
+    if (filter.state === "failed" && found.jobs.length === 0 && !signal.aborted) {
+      go(view, { name, ...filter, state: null }, { replace: true });
+    }
+    return { ...found, known, long, totals: !counted.failure && totalsOf(found, counted), countFailure: counted.failure };
   }
 
-  async function countJobs() {
-    const ofJobs = () => get("job-records", { ...queryOf(whole()), state: null, count: true }, signal);
-    const { figures, partial = [] } = await orMessages(whole(), signal, ofJobs, (source) => source.count(states));
-    const scanned = narrowed || partial.length > 0 ? jobsInScope() : sum(figures, "jobs") + session.overview.dead_letters;
-    return { figures, partial, scanned };
+  // A search reads further than a count, and at another instant. So the rows are the figures of a state if they are all its matches, or
+  // more than the count has found.
+  function totalsOf({ jobs, next }, { figures, partial = [] }) {
+    const isExact = (state) => isListed(state) && !next && !after;
+    const rows = jobs.map(figureOf);
+    const best = (state) => {
+      const [listed, counted] = [rows, figures].map((all) => all.filter((f) => f.state === state));
+      return isExact(state) || listed.length > sum(counted, "jobs") ? listed : counted;
+    };
+    return { figures: states.flatMap(best), partial: partial.filter((state) => !isExact(state)) };
   }
 
   const showsCauses = () => detail?.queue.dead_letters > 0 && (filter.state ?? "dead") === "dead" && appliesToMessages(narrowing) &&
@@ -103,13 +115,17 @@ export function jobList(view, params, signal) {
     const { totals, ready, delayed, suspended, dying, bytes } = detail?.queue ?? {};
     const version = JSON.stringify([dead_letters, detail ? [totals, ready, delayed, suspended, dying, bytes] : [published, messages]]);
     // Neither progress nor the end of a dead letter's flow changes a figure of the queue.
-    if (page.result?.jobs.some((job) => job.state === "running" || (job.flow && job.died_in))) page.expire();
+    const volatile = page.result?.jobs.some((job) => job.state === "running" || (job.flow && job.died_in));
     // A failure, such as a timeout, may have cost as much as a whole search. So it waits for "Search again".
-    await Promise.all([page, counted, showsCauses() && causes].map((search) => search && !search.failure && search.update(version)));
+    await Promise.all([
+      !page.failure && !page.result?.countFailure && page.update(version, volatile),
+      showsCauses() && !causes.failure && causes.update(version),
+    ]);
   }
 
   function searchAgain() {
-    for (const search of [page, counted, causes]) search.failure = null;
+    for (const search of [page, causes]) search.failure = null;
+    if (page.result) page.result.countFailure = null;
     session.changed();
   }
 
@@ -120,31 +136,22 @@ export function jobList(view, params, signal) {
 
   const isListed = (state) => !filter.state || statesOf(filter).includes(state);
 
-  // A search reads further than a count. So if the page has all matches, its own figures are the exact ones.
-  function totals() {
-    if (!counted.result || !page.result || page.result.next || after) return counted.result;
-    return {
-      figures: [...counted.result.figures.filter((f) => !isListed(f.state)), ...page.result.jobs.map(figureOf)],
-      partial: counted.result.partial.filter((state) => !isListed(state)),
-    };
-  }
-
-  // tally returns how many jobs have one of the states. With "more" that is a lower bound. A count stops early and is not repeated in a
-  // long backlog, so the statistics take its place where they can.
+  // tally returns how many jobs have one of the states. With "more" that is a lower bound. A count stops early in a long backlog, so the
+  // statistics complete it where they can.
   function tally(wanted) {
-    const all = totals();
-    if (!all) return {};
-    const known = !narrowed && statistics() ? jobsByStatistics(statistics(), { allQueues: !detail }) : {};
+    const { totals, known } = page.result ?? {};
+    if (!totals) return {};
+    const byStatistics = known ? jobsByStatistics(known, { allQueues: !detail }) : {};
     const each = wanted.map((state) => {
-      const more = all.partial.includes(state);
-      if ((more || counted.outdated) && known[state] !== undefined) return { count: known[state] };
-      return { count: sum(all.figures.filter((f) => f.state === state), "jobs"), more };
+      const count = sum(totals.figures.filter((f) => f.state === state), "jobs");
+      const more = totals.partial.includes(state);
+      return more && byStatistics[state] !== undefined ? { count: Math.max(count, byStatistics[state]) } : { count, more };
     });
     return { count: sum(each, "count"), more: each.some(({ more }) => more) };
   }
 
   function draw() {
-    const all = totals();
+    const all = page.result?.totals;
     const shown = states.filter((state) => state !== "cancelled" || state === filter.state || tally([state]).count > 0);
     const deaths = showsCauses() && deathsTable(name, causes, mostCauses, narrowing);
     return [
@@ -156,7 +163,7 @@ export function jobList(view, params, signal) {
   }
 
   function pills(shown) {
-    const { suspended, dying } = (!narrowed && statistics()) || {};
+    const { suspended, dying } = page.result?.known || {};
     const pill = (state) =>
       ({ label: capital(state), link: link({ state }), current: statesOf(filter).includes(state), ...tally([state]) });
     return [
@@ -168,14 +175,14 @@ export function jobList(view, params, signal) {
   }
 
   function results() {
-    const failed = ({ failure }) =>
+    const failed = (failure) =>
       failure && h("p.banner.error", { role: "alert" }, text(failure.message), h("button", { onclick: searchAgain }, "Search again"));
-    if (page.failure) return failed(page);
+    if (page.failure) return failed(page.failure);
     if (!page.result) return empty("Searching…", "Only the ID has an index, so other searches read the jobs.");
-    const { jobs, next, unreadable, unavailable } = page.result;
+    const { jobs, next, unreadable, unavailable, countFailure } = page.result;
     ticks.show(jobs);
     return [
-      failed(counted),
+      failed(countFailure),
       unreadableBanner(unreadable, name ?? filter.queue),
       unavailable.size > 0 && h("p.banner.error", null, `This leaves out ${plural(unavailable.size, "queue")} without a majority.`),
       (jobs.length > 0 || next) && h("div.matches", { key: "matches", class: ticks.size > 0 && "ticked" },
@@ -189,13 +196,12 @@ export function jobList(view, params, signal) {
     ];
   }
 
-  const staleness = () => (page.outdated || counted.outdated) && outdated(page.outdated ? "this search" : "they were counted");
+  const staleness = () => page.outdated && outdated("this search");
 
   function matches() {
     const { count, more } = tally(states.filter(isListed));
-    if (count === undefined) return !counted.failure && h("strong", null, "Counting…");
-    const least = Math.max(count, more ? page.result.jobs.length : 0);
-    return h("strong", null, more && "At least ", plural(least, "job"), narrowed && (least === 1 ? " matches" : " match"));
+    const match = narrowed && (count === 1 ? " matches" : " match");
+    return count !== undefined && h("strong", null, more && "At least ", plural(count, "job"), match);
   }
 
   // A button is there if it may apply to a match, also to one on a later page. Its dialog has the exact count.

@@ -2,30 +2,25 @@
 
 import { href } from "../address.js";
 import { get } from "../api.js";
-import { attemptsOf } from "../attempts.js";
+import { attemptsInList } from "../attempts.js";
 import { ask } from "../dialog.js";
 import { h } from "../dom.js";
 import { bytes, lastError, number, plural, reason, relative, text } from "../format.js";
 import { count, progress, shardLink, table } from "../parts.js";
 import { session } from "../session.js";
-import { jobBadges, recordAddress } from "../states.js";
+import { homeOf, jobBadges, recordAddress } from "../states.js";
 import { identity, jobLines } from "../ticks.js";
 import { lastEntryInBrief } from "../timeline.js";
 
 const mostUnreadable = 50; // in the dialog
 
-// A queue without a history has no attempts, but it counts the deliveries. A dead letter counts them anew.
-const attempts = (job) => attemptsOf(job) || job.deliveries || (job.died_in && job.deaths[0].failures);
-
-const homeOf = (job) => job.died_in ?? job.queue;
-
 // jobTable takes the Ticks of the list, a link that changes its filter, and the name of the queue whose page it is on, if any.
 export function jobTable(jobs, { ticks, link, queue }) {
   const { now } = session.overview;
   const narrow = (name, value) => value && h("a.clip", { href: link({ [name]: value }), title: "Show only these" }, text(value));
-  // The page of a message leads back to its queue when an action has taken the message out of it. It needs no record either.
+  // With a ref, the page of a job needs no record, and leads back to this queue when an action has taken the job out of it.
   const isMessage = (job) => job.ref && (job.queue === queue || job.finished === undefined);
-  const address = (job) => (isMessage(job) ? href("message", { name: job.queue, ref: job.ref }) : recordAddress(job));
+  const address = (job) => recordAddress(job, isMessage(job) ? job.ref : null);
   const due = (job) => job.due && !job.last_entry?.until && h("small.clip", null, "due ", relative(job.due, now));
   const place = (job) => [
     !queue ? narrow("queue", homeOf(job)) : job.died_in ? narrow("died_in", job.died_in) : h("span.clip", null, text(job.queue)),
@@ -41,7 +36,7 @@ export function jobTable(jobs, { ticks, link, queue }) {
     { label: "State", style: "state", cell: (job) => [
       jobBadges(job), !job.finished && lastEntryInBrief(job, now), due(job), job.progress && progress(job.progress)] },
     jobs.some((job) => job.reason || lastError(job)) && { label: "Last error", style: "wide", cell: failure },
-    jobs.some(attempts) && { label: "Attempts", style: "number", cell: (job) => count(attempts(job)) },
+    jobs.some(attemptsInList) && { label: "Attempts", style: "number", cell: (job) => count(attemptsInList(job)) },
     { label: "Size", style: "number", cell: (job) => bytes(job.body_size) },
     { label: "Latest event", style: "number", cell: (job) => [relative(job.at, now), arrival(job)] },
   ]));

@@ -3,10 +3,10 @@
 import { href } from "../address.js";
 import { get } from "../api.js";
 import { charts } from "../chart.js";
+import { DeadLetters } from "../deadletters.js";
 import { h } from "../dom.js";
 import { bytes, duration, number, text } from "../format.js";
 import { heading, panel, tiles } from "../parts.js";
-import { Search, summarise } from "../search.js";
 import { session } from "../session.js";
 import { deathsTable, kinds, problemRow } from "./problems.js";
 import { firstQueue, queueTable } from "./queues.js";
@@ -17,17 +17,15 @@ const mostCauses = 3; // of the dead letters in one queue
 const ofKind = (problems, kind) => problems.filter((p) => p.kind === kind).slice(0, mostOfKind);
 
 export function overviewView(params, signal) {
+  const dead = new DeadLetters();
   let largest;
-  let causes = new Map(); // queue of dead letters -> Search
 
   return {
     title: "Overview",
 
     async load() {
       largest = await get("queues", { sort: "messages", limit: 8 }, signal);
-      const dead = session.overview.restricted ? [] : ofKind(session.overview.problems, "dead_letters");
-      causes = new Map(dead.map(({ queue }) => [queue, causes.get(queue) ?? new Search(() => summarise(queue, {}, signal))]));
-      await Promise.all(dead.map(({ queue, count }) => causes.get(queue).update(count)));
+      await dead.load(signal);
     },
 
     draw() {
@@ -35,11 +33,11 @@ export function overviewView(params, signal) {
       const unused = largest.queues.every((queue) => queue.name === "bourse.parked" && queue.messages === 0);
       return [
         heading("Overview"),
-        o.problems.length > 0 ? problems(o, causes) : unused ? panel(null, firstQueue(), { key: "first" }) : allWell(),
+        o.problems.length > 0 ? problems(o, dead.searches) : unused ? panel(null, firstQueue(), { key: "first" }) : allWell(),
         figures(o),
         charts(o.history, o.rates, { label: "Waiting", now: o.messages.waiting, past: o.history.waiting }),
         h("div.columns", null,
-          panel("Largest queues", queueTable(largest.queues, { brief: true }), {
+          panel("Largest queues", queueTable(largest.queues, dead, { brief: true }), {
             actions: h("a", { href: href("queues") }, `All queues (${number(o.queues)})`),
           }),
           panel("Resources", resources(o))),

@@ -42,8 +42,7 @@ export function movesPanel({ members, replicas, replicas_note: note, moves, move
   });
   const actions = [
     change("Rebalance", () => askToRebalance(replicas)),
-    replicas > 0 && session.writable &&
-      h("button", { key: "pause", class: paused && "primary", onclick: toggle }, paused ? "Resume moves" : "Pause moves"),
+    replicas > 0 && change(paused ? "Resume moves" : "Pause moves", toggle, paused && "primary", "pause"),
   ];
   return panel("Replicas", [
     h("p.note", null,

@@ -5,7 +5,7 @@ import { askForAll } from "../bulk.js";
 import { h } from "../dom.js";
 import { duration, number, plural, reason, text } from "../format.js";
 import { scopeOf } from "../jobfilter.js";
-import { badge, change, outdated, queueLink, quiet, table } from "../parts.js";
+import { badge, change, jobLink, outdated, queueLink, quiet, table } from "../parts.js";
 import { runButton } from "./schedules.js";
 
 const waiting = (p) => `${plural(p.count, "message")} waiting${p.age_ms ? `, the oldest for ${duration(p.age_ms)}` : ""}.`;
@@ -61,7 +61,7 @@ export const kinds = {
   outbox_stalled: { label: "outbox stalled", title: (p) => `${plural(p.count, "job")} waiting in an outbox` },
   jobs_failing: {
     label: "jobs failing", tone: "error", title: (p, queue) => ["Most jobs", ofKind(p), " fail in ", queue],
-    jobs: (p) => ({ state: "retrying", kind: p.job_kind }),
+    jobs: (p) => ({ state: "failed", kind: p.job_kind }),
   },
   unknown_kind: {
     label: "unknown kind", tone: "error", title: (p, queue) => ["Nobody handles jobs", ofKind(p), " in ", queue],
@@ -142,7 +142,8 @@ function placeOf(problem) {
 }
 
 // problemRow shows one problem, and details below it. In the view that explains it, it has no link.
-export function problemRow(problem, details, { linked = true } = {}) {
+export function problemRow(reported, details, { linked = true } = {}) {
+  const problem = { count: 0, ...reported }; // the API omits a zero
   const { kind, severity, queue, schedule, node, use, job_kind, worker } = problem;
   const title = kinds[kind]?.title(problem, queue && queueLink(queue)) ?? kind;
   const differsInText = ["other", "option_ignored", "outbox_stalled"].includes(kind);
@@ -151,7 +152,8 @@ export function problemRow(problem, details, { linked = true } = {}) {
   const inspect = linked && hasPlace && h("a.button", { href: placeOf(problem) }, "Inspect");
   return h("li.problem", { key, class: severity },
     h("span.mark", { role: "img", "aria-label": severity }, "!"),
-    h("div", null, h("h3", null, title), h("p", null, kinds[kind]?.advice?.(problem) || text(problem.text))),
+    h("div", null, h("h3", null, title), h("p", null, kinds[kind]?.advice?.(problem) || text(problem.text),
+      problem.job && [" ", jobLink(queue, problem.job, "Open the job")])),
     (kind === "schedule_missed" && runButton(schedule)) || inspect,
     details && h("div.details", null, details));
 }

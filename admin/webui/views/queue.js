@@ -11,7 +11,6 @@ import { perform } from "../notifications.js";
 import {
   badge, change, count, empty, exchangeLink, facts, goString, heading, pager, pageSize, panel, queueLink, quiet, table, tabs,
 } from "../parts.js";
-import { session } from "../session.js";
 import { clientLink } from "./clients.js";
 import { bindingTable } from "./exchanges.js";
 import { groupList } from "./groups.js";
@@ -81,7 +80,7 @@ function actions({ name, paused }) {
   });
   return [
     change("Publish", () => askToPublish({ queue: name })),
-    session.writable && h("button", { key: "pause", class: paused && "primary", onclick: toggle }, paused ? "Resume" : "Pause"),
+    change(paused ? "Resume" : "Pause", toggle, paused && "primary", "pause"),
     change("Purge", () => askToPurge(name), "danger"),
     name !== "bourse.parked" && change("Delete", () => askToDeleteQueue(name), "danger"),
   ];
@@ -114,16 +113,19 @@ function bindingsPanel(params, list) {
     ['b.Declare(ctx, bourse.Binding{Exchange: "orders", Queue: ', goString(params.name), ', Key: "order.*"})'], bind), { key: "unbound" });
 }
 
+// deadLetterTarget is null for a queue without a target. Such a queue keeps neither expired nor evicted messages.
 function deadLetterTarget(s) {
   const { dead_letter_exchange: exchange, dead_letter_routing_key: key } = s;
   const withKey = s.dead_letter_empty_key ? " with an empty key" : key && [" with the key ", text(key)];
-  if (s.dead_letter_discard) return "are discarded";
   if (s.dead_letter_default_exchange) return ["go to the default exchange", withKey];
   if (exchange) return ["go to the exchange ", exchangeLink(exchange), withKey];
-  return ["go to ", queueLink(key || "bourse.parked")];
+  return key ? ["go to ", queueLink(key)] : null;
 }
 
 function settingsList({ settings: s, queue, dead_letters_from }) {
+  const target = deadLetterTarget(s);
+  const parked = ["go to ", queueLink("bourse.parked")], discarded = "are discarded";
+  const byDefault = s.dead_letter_discard ? discarded : parked;
   const optional = (value, format) => value !== undefined && format(value);
   const rate = (r) => `${number(r.deliveries)} in ${duration(r.per_ms)}`;
   const dedup = (d) => [
@@ -136,7 +138,10 @@ function settingsList({ settings: s, queue, dead_letters_from }) {
     ["Retry backoff", retryPause(s.retry)],
     ["Max crashes", optional(s.max_crashes, limit)],
     ["Ack deadline", duration(s.ack_deadline_ms)],
-    ["Dead letters", queue.name !== "bourse.parked" && deadLetterTarget(s)],
+    ["Rejected messages and those out of retries", queue.name !== "bourse.parked" && (target ?? byDefault)],
+    ["Expired messages", target ?? discarded],
+    ["Evicted messages", ["drop-head", "dead-letter"].includes(s.overflow) ? target ?? discarded : "none, since the queue never evicts"],
+    ["Dead letters that reach no queue", target && (s.dead_letter_discard_unroutable ? discarded : parked)],
     ["Dead letters come from", dead_letters_from.length > 0 && dead_letters_from.map((from, i) => [i > 0 && ", ", queueLink(from)])],
     ["Highest priority", !s.quorum_priorities && s.max_priority > 0 && number(s.max_priority)],
     ["Priorities", s.quorum_priorities && "high from 5 up, weighted 2:1"],
@@ -144,7 +149,7 @@ function settingsList({ settings: s, queue, dead_letters_from }) {
     ["Max messages per group", optional(s.group_max_length, number)],
     ["Max bytes", s.zero_bytes ? "0" : optional(s.max_length_bytes, bytes)],
     ["When full", Boolean(s.max_length || s.max_length_bytes || s.zero_messages || s.zero_bytes) && s.overflow],
-    ["Refused messages", s.dead_letter_refused && "are dead-lettered"],
+    ["Refused messages", s.dead_letter_refused && target],
     ["Strict limits", s.strict_limits && "yes"],
     ["Message TTL", optional(s.message_ttl_ms, duration)],
     ["Deleted when unused for", optional(s.expires_ms, duration)],

@@ -2,8 +2,9 @@
 
 import { href } from "../address.js";
 import { get } from "../api.js";
+import { DeadLetters } from "../deadletters.js";
 import { h } from "../dom.js";
-import { duration, rate } from "../format.js";
+import { duration, number, rate } from "../format.js";
 import { askForQueue } from "../forms.js";
 import { change, count, empty, heading, options, pager, pageSize, panel, queueLink, quiet, searchForm, table } from "../parts.js";
 import { readyJobs } from "../states.js";
@@ -11,14 +12,18 @@ import { kinds, problemBadges } from "./problems.js";
 
 const lag = (q) => (readyJobs(q) > (q.paused_ready ?? 0) ? duration(q.lag_ms) : h("span.quiet.zero", null, "–"));
 
+const deadLetters = ({ name, dead }) => (dead.count === 0 && !dead.more ? count(0)
+  : h("a", { href: href("queue", { name, state: "dead" }) }, dead.count > 0 ? [number(dead.count), dead.more && "+"] : "not counted"));
+
+// An optional column is shown if its function holds for some queue.
 const columns = [
   { sort: "name", label: "Queue", style: "main", brief: true, cell: (q) => h("span.named", null, queueLink(q.name), problemBadges(q)) },
   { sort: "ready", label: "Waiting", brief: true, cell: (q) => count(readyJobs(q)) },
   { sort: "unacked", label: "Running", brief: true, cell: (q) => count(q.unacked) },
   { sort: "delayed", label: "Delayed", brief: true, cell: (q) => count(q.delayed) },
-  { sort: "retrying", label: "Retrying", optional: true, brief: true, cell: (q) => count(q.retrying) },
-  { sort: "suspended", label: "Suspended", optional: true, cell: (q) => count(q.suspended) },
-  { sort: "dead_letters", label: "Dead letters", optional: true, brief: true, cell: (q) => count(q.dead_letters) },
+  { sort: "retrying", label: "Retrying", optional: (q) => q.retrying, brief: true, cell: (q) => count(q.retrying) },
+  { sort: "suspended", label: "Suspended", optional: (q) => q.suspended, cell: (q) => count(q.suspended) },
+  { sort: "dead_letters", label: "Dead letters", optional: (q) => q.dead.count || q.dead.more, brief: true, cell: deadLetters },
   { sort: "lag", label: "Lag", brief: true, cell: lag },
   { sort: "consumers", label: "Consumers", cell: (q) => count(q.consumers) },
   { sort: "published", label: "In/s", cell: (q) => count(q.rates.published, rate) },
@@ -41,6 +46,7 @@ const sortChoices = [
 
 export function queuesView(params, signal) {
   const { search, problem, sort, order, offset } = params;
+  const dead = new DeadLetters();
   let list;
 
   return {
@@ -48,6 +54,7 @@ export function queuesView(params, signal) {
 
     async load() {
       list = await get("queues", { search, problem, sort, order, offset, limit: pageSize }, signal);
+      await dead.load(signal);
     },
 
     draw() {
@@ -59,7 +66,7 @@ export function queuesView(params, signal) {
             h("select", { name: "problem", "aria-label": "Problem" }, options(problemChoices, problem)),
             h("select", { name: "sort", "aria-label": "Order" }, options(sortChoices, sort)),
           ]),
-          list.queues.length > 0 && queueTable(list.queues, { params }),
+          list.queues.length > 0 && queueTable(list.queues, dead, { params }),
           list.total === 0 && empty("No queue matches", h("a", { href: href("queues") }, "Show all queues")),
           unused && firstQueue(),
           pager("queues", params, list),
@@ -69,9 +76,12 @@ export function queuesView(params, signal) {
   };
 }
 
-// queueTable lists queues. With the params of the view its heads are links that sort.
-export function queueTable(queues, { brief, params }) {
-  const used = columns.filter((c) => !c.optional || c.sort === params?.sort || queues.some((queue) => queue[c.sort] > 0));
+// queueTable lists queues with their DeadLetters. With the params of the view its heads are links that sort.
+export function queueTable(listed, dead, { brief, params }) {
+  const queues = listed.map((queue) => ({ ...queue, dead: dead.of(queue) }));
+  // The server can only estimate this order.
+  if (params?.sort === "dead_letters") queues.sort((a, b) => (b.dead.count - a.dead.count) * (params.order === "asc" ? -1 : 1));
+  const used = columns.filter((c) => !c.optional || c.sort === params?.sort || queues.some(c.optional));
   const shown = queues.some((queue) => queue.nodes) ? [...used, nodesColumn] : used;
   return table(queues, (queue) => queue.name, shown.filter((c) => !brief || c.brief).map((c) => {
     const column = { style: "number", ...c };

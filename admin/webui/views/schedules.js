@@ -1,11 +1,12 @@
 // The schedules, with their next and last times, and their controls.
 
+import { href } from "../address.js";
 import { get, send } from "../api.js";
 import { ask } from "../dialog.js";
 import { h } from "../dom.js";
 import { duration, moment, text } from "../format.js";
 import { perform } from "../notifications.js";
-import { badge, change, count, empty, exchangeLink, heading, pager, pageSize, panel, queueLink, quiet, table } from "../parts.js";
+import { badge, change, count, empty, exchangeLink, heading, jobLink, pager, pageSize, panel, queueLink, quiet, table } from "../parts.js";
 import { session } from "../session.js";
 
 export function schedulesView(params, signal) {
@@ -32,7 +33,7 @@ export function runButton(name) {
     confirm: "Run now",
     async run() {
       const { message_id } = await send("POST", "schedules/-/run", { name });
-      return ["Published ", text(message_id), "."];
+      return ["Published ", jobLink(null, message_id), "."];
     },
   }));
 }
@@ -54,14 +55,16 @@ function scheduleTable(schedules, now) {
       h("span.named", null, text(s.name), s.waiting && badge("cannot run", "error"), s.no_route && badge("reaches no queue", "error"),
         s.held && badge("waits to be declared", "warning"), s.paused && badge("paused", "warning"),
         s.missed && badge("missed a run", "warning")),
-      (s.waiting || s.no_route) && h("small", null, text(s.waiting || s.no_route)),
+      (s.waiting || s.no_route) && h("div", null, h("small", null, text(s.waiting || s.no_route))),
+      // The broker counts no manual runs, but their jobs have such IDs.
+      h("small", null, h("a", { href: href("jobs", { text: `${s.name}@manual-` }) }, "Manual runs")),
     ] },
     { label: "When", style: "lines", cell: (s) =>
       [when(s.settings), s.settings.skip_if_unfinished && h("small", null, "unless its last job is unfinished")] },
     { label: "To", style: "lines", cell: (s) => target(s.settings.message) },
     { label: "Next", style: "lines", cell: (s) => (s.next ? moment(s.next, now) : quiet("none")) },
-    { label: "Last", style: "lines", cell: (s) => (s.last ? moment(s.last, now) : quiet("not yet")) },
-    { label: "Runs", style: "number", cell: (s) => count(s.fired) },
+    { label: "Last scheduled", style: "lines", cell: (s) => (s.last ? moment(s.last, now) : quiet("not yet")) },
+    { label: "Scheduled runs", style: "number", cell: (s) => count(s.fired) },
     { label: "Skipped", style: "number", cell: (s) => count(s.skipped) },
     { label: "Unroutable", style: "number", cell: (s) => count(s.unroutable) },
     session.writable && { label: "Actions", head: h("span.unseen", null, "Actions"), style: "action", cell: (s) =>
