@@ -52,8 +52,8 @@ const maxObjectBytes = 1<<30 + 16<<20
 // Keys are renewed in the background before they expire. While a renewal hangs or fails, the old keys serve as long as they are valid. The
 // keys in a profile are read again once a second. Open refuses a URL with credentials, and no error contains any.
 //
-// A failed request is not repeated, since the broker retries. It fails if its connection is silent for 30 seconds. A denial matches
-// fs.ErrPermission. Neither a denial nor a missing bucket matches fs.ErrNotExist.
+// A failed request is not repeated, since the broker retries. It fails if its connection is silent for 30 seconds, unless it is a listing.
+// A denial matches fs.ErrPermission. Neither a denial nor a missing bucket matches fs.ErrNotExist.
 //
 // On a store that always answers 501 to If-None-Match, such as Backblaze B2, Create overwrites an object. A broker then refuses Wait.
 func Open(url string) (bourse.Bucket, error) {
