@@ -29,31 +29,41 @@ type Guesses struct {
 	seed  maphash.Seed
 
 	mu       sync.Mutex          // guards guessers; leaf lock
+	ended    sync.Cond           // broadcast when the check of a new password ends
 	guessers map[uint64]*guesser // by the hash of address and user, since a peer chooses the length of a name
 }
 
 // guesser has the hashes of the passwords that one address has sent for one user.
 type guesser struct {
-	right uint64
-	wrong []uint64
-	since time.Duration // of wrong[0], by the monotonic clock
+	right   uint64
+	wrong   []uint64
+	since   time.Duration // of wrong[0], by the monotonic clock
+	running []uint64      // new passwords that are being checked
 }
 
 // NewGuesses returns a Guesses that knows no peer yet.
 func NewGuesses() *Guesses {
-	return &Guesses{clock: clock.New(nil, nil), seed: maphash.MakeSeed(), guessers: map[uint64]*guesser{}}
+	gs := &Guesses{clock: clock.New(nil, nil), seed: maphash.MakeSeed(), guessers: map[uint64]*guesser{}}
+	gs.ended.L = &gs.mu
+	return gs
 }
 
 // Try returns the result of check, whose error means a wrong password. If peer has used up its guesses for user, it returns
-// ErrTooManyGuesses without calling check. peer is HOST:PORT. Checks that are running do not count yet.
+// ErrTooManyGuesses without calling check. peer is HOST:PORT.
+//
+// A check may be expensive, so a burst must not exceed the limit either. A new password waits while the checks that are running could use
+// up the guesses.
 func (gs *Guesses) Try(peer, user, password string, check func() error) error {
 	who := maphash.Comparable(gs.seed, [2]string{networkOf(peer), user})
 	guess := maphash.String(gs.seed, password)
-	if !gs.allows(who, guess) {
+	g := gs.begin(who, guess)
+	if g == nil {
 		return ErrTooManyGuesses
 	}
+	right := false
+	defer func() { gs.end(g, guess, right) }() // also if check panics
 	err := check()
-	gs.record(who, guess, err == nil)
+	right = err == nil
 	return err
 }
 
@@ -67,21 +77,8 @@ func networkOf(peer string) string {
 	return netip.PrefixFrom(ip, min(ip.BitLen(), 64)).Masked().String()
 }
 
-func (gs *Guesses) allows(who, guess uint64) bool {
-	now := time.Duration(gs.clock.Own())
-	gs.mu.Lock()
-	defer gs.mu.Unlock()
-	g := gs.guessers[who]
-	if g == nil {
-		return true
-	}
-	if now-g.since >= guessWindow {
-		g.wrong = nil
-	}
-	return len(g.wrong) < maxGuesses || guess == g.right || slices.Contains(g.wrong, guess)
-}
-
-func (gs *Guesses) record(who, guess uint64, right bool) {
+// begin returns the guesser for end, or nil if it has used up its guesses.
+func (gs *Guesses) begin(who, guess uint64) *guesser {
 	now := time.Duration(gs.clock.Own())
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
@@ -90,6 +87,31 @@ func (gs *Guesses) record(who, guess uint64, right bool) {
 		gs.makeRoomLocked()
 		g = &guesser{}
 		gs.guessers[who] = g
+	}
+	if now-g.since >= guessWindow {
+		g.wrong = nil
+	}
+	for {
+		switch {
+		case guess == g.right, slices.Contains(g.wrong, guess), slices.Contains(g.running, guess):
+			return g
+		case len(g.wrong) >= maxGuesses:
+			return nil
+		case len(g.wrong)+len(g.running) < maxGuesses:
+			g.running = append(g.running, guess)
+			return g
+		}
+		gs.ended.Wait()
+	}
+}
+
+func (gs *Guesses) end(g *guesser, guess uint64, right bool) {
+	now := time.Duration(gs.clock.Own())
+	gs.mu.Lock()
+	defer gs.mu.Unlock()
+	if i := slices.Index(g.running, guess); i >= 0 {
+		g.running = slices.Delete(g.running, i, i+1)
+		gs.ended.Broadcast()
 	}
 	switch {
 	case right:

@@ -5,6 +5,8 @@ package accept
 import (
 	"errors"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -57,4 +59,25 @@ func TestGuesses(t *testing.T) {
 		}
 		require.Len(t, gs.guessers, maxGuessers)
 	})
+}
+
+func TestABurstOfGuessesKeepsTheLimit(t *testing.T) {
+	for result, want := range map[error]int32{errors.New("wrong"): maxGuesses, nil: 3 * maxGuesses} {
+		synctest.Test(t, func(t *testing.T) {
+			gs := NewGuesses()
+			var checks atomic.Int32
+			var burst sync.WaitGroup
+			for i := range 3 * maxGuesses {
+				burst.Go(func() { // awaited below
+					_ = gs.Try("192.0.2.1:1", "ann", fmt.Sprint(i), func() error {
+						checks.Add(1)
+						time.Sleep(time.Second)
+						return result
+					})
+				})
+			}
+			burst.Wait()
+			require.Equal(t, want, checks.Load(), "right passwords, such as tokens, only wait")
+		})
+	}
 }
