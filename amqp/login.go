@@ -22,15 +22,14 @@ type Credentials struct {
 }
 
 // Access holds the permissions of a connection, as predicates on the names of queues and exchanges. They mean what they do in RabbitMQ,
-// where the default exchange is named "amq.default". A shard has the name of its queue. A nil predicate allows nothing. Connections call
-// them concurrently. Read is asked again every five seconds for each consumer, and a refusal closes the connection.
+// where the default exchange is named "amq.default". A shard has the name of its queue. A nil predicate allows nothing, and a passive
+// declare needs any one of the three. Connections call them concurrently. Read is asked again every five seconds for each consumer, and a
+// refusal closes the connection.
 type Access struct {
 	Configure func(name string) bool // declare and delete
 	Write     func(name string) bool // publish to an exchange; be the target of a binding
 	Read      func(name string) bool // consume, get and purge; be the source of a binding
 
-	// Inspect allows a passive declare of any name, as RabbitMQ 4.2 does. Without it, that needs one of the three permissions.
-	Inspect bool
 	// Impersonate allows any user-id in a publish, as RabbitMQ's tag impersonator does. It is for relays.
 	Impersonate bool
 	// User, if not empty, replaces Credentials.User as the name of the user, such as for a certificate that stands for another name.

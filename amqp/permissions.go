@@ -60,8 +60,10 @@ func (c *connection) permitRedirect(from resource, exchange string) error {
 
 // permitPassive is like permit, for a passive declare. Any of the three permissions is enough.
 func (c *connection) permitPassive(r resource) error {
-	if c.access.Load().Inspect || c.access.allows(mayRead, r.declaredName()) || c.access.allows(mayWrite, r.declaredName()) {
-		return nil
+	for _, p := range []permission{mayRead, mayWrite, mayConfigure} {
+		if c.access.allows(p, r.declaredName()) {
+			return nil
+		}
 	}
-	return c.permit(mayConfigure, r)
+	return refuse(accessRefused, "configure access to %v refused for user '%s'; a passive declare needs configure, write or read", r, c.user)
 }

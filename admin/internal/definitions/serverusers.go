@@ -88,7 +88,7 @@ func (c *importer) password(t table) (_ users.Password, has bool) {
 	p, err := users.ParseHash(hash, users.Algorithm(t.text("hashing_algorithm")))
 	switch {
 	case errors.Is(err, users.ErrUnknownAlgorithm):
-		c.omit("user", name, "password_hash", "left out, so no password is accepted: the algorithm is not SHA-256, SHA-512 or MD5")
+		c.omit("user", name, "password_hash", "left out, so no password is accepted: the algorithm is not SHA-256, SHA-512, PBKDF2 or MD5")
 		return p, true
 	case err != nil:
 		c.err = cmp.Or(c.err, invalid(t.path+".password_hash", "%v", err))

@@ -7,6 +7,7 @@ package deploymenttest
 import (
 	"crypto/sha512"
 	"encoding/base64"
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
@@ -106,7 +107,20 @@ func requireSameAnswers(t *testing.T, want, got string) {
 	}
 }
 
+// sinceRabbitMQ43 turns the answers of 4.2.5 into those of 4.4, where a passive declare needs a permission.
+func sinceRabbitMQ43(t *testing.T, table string) string {
+	for _, denied := range [][2]string{{"queue", "payroll"}, {"queue", "missing"}, {"exchange", "dead"}, {"exchange", "amq.direct"}} {
+		line := fmt.Sprintf("shop shop %s %s passive => ", denied[0], denied[1])
+		require.Contains(t, table, line)
+		table = regexp.MustCompile(regexp.QuoteMeta(line)+".*").ReplaceAllLiteralString(table, fmt.Sprintf(
+			"%s403 configure access to %s '%s' refused for user 'shop'; a passive declare needs configure, write or read",
+			line, denied[0], denied[1]))
+	}
+	return table
+}
+
 func replayOnBourse(t *testing.T, export, table string) {
+	table = sinceRabbitMQ43(t, table)
 	s := serve(t, export, bourse.Options{}, amqp.Options{})
 	requireSameAnswers(t, table, replay(t, s.address, table, func(_ string, count func() string) string {
 		testenv.Until(t, func() bool {

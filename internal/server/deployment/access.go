@@ -12,9 +12,9 @@ import (
 )
 
 // identify returns the user of an AMQP client.
-func (d *Deployment) identify(c amqp.Credentials) (*users.User, error) {
+func (d *Deployment) identify(ctx context.Context, c amqp.Credentials) (*users.User, error) {
 	if c.Mechanism != "EXTERNAL" {
-		return checkPassword(d.Users(), c.User, c.Password, c.Peer.String())
+		return checkPassword(ctx, d.Users(), c.User, c.Password, c.Peer.String())
 	}
 	u, err := d.opts.CertLogin.userOf(d.Users(), c.TLS.VerifiedChains[0][0])
 	if err != nil {
@@ -23,13 +23,13 @@ func (d *Deployment) identify(c amqp.Credentials) (*users.User, error) {
 	return u, checkPeer(u, c.Peer.String())
 }
 
-func (d *Deployment) authenticate(_ context.Context, c amqp.Credentials) error {
-	_, err := d.identify(c)
+func (d *Deployment) authenticate(ctx context.Context, c amqp.Credentials) error {
+	_, err := d.identify(ctx, c)
 	return err
 }
 
-func (d *Deployment) login(_ context.Context, c amqp.Credentials) (amqp.Access, error) {
-	u, err := d.identify(c) // the file may have changed since authenticate
+func (d *Deployment) login(ctx context.Context, c amqp.Credentials) (amqp.Access, error) {
+	u, err := d.identify(ctx, c) // the file may have changed since authenticate
 	if err != nil {
 		return amqp.Access{}, err
 	}
@@ -49,7 +49,7 @@ func (d *Deployment) access(user, vhost string) (amqp.Access, error) {
 	}
 	return amqp.Access{
 		User: user, Configure: d.predicate(user, p.Configure), Write: d.predicate(user, p.Write), Read: d.predicate(user, p.Read),
-		Inspect: true, Impersonate: u.Has(users.Impersonator),
+		Impersonate: u.Has(users.Impersonator),
 	}, nil
 }
 
@@ -69,7 +69,7 @@ func (d *Deployment) predicate(user string, p users.Pattern) func(name string) b
 // ManagementLogin is a management.Options.Login, for a handler behind WithPeer.
 func (d *Deployment) ManagementLogin(ctx context.Context, name, password string) (management.User, error) {
 	peer, _ := ctx.Value(peerKey{}).(string)
-	u, err := checkPassword(d.Users(), name, password, peer)
+	u, err := checkPassword(ctx, d.Users(), name, password, peer)
 	if err != nil {
 		return management.User{}, err
 	}

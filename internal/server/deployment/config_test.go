@@ -34,9 +34,9 @@ func TestUsers(t *testing.T) {
 	"topic_permissions": [{"user": "guest", "exchange": "x", "write": "a", "read": "a"}]}`, Scope{})
 	require.NoError(t, err)
 	for name, want := range map[string]bool{"old": true, "new": true, "plain": true, "plugin": false, "certified": false, "guest": false} {
-		require.Equal(t, want, c.users.Login(name, "s3cret") != nil, name)
-		require.Nil(t, c.users.Login(name, ""), name)
-		require.Nil(t, c.users.Login(name, "s3cre"), name)
+		require.Equal(t, want, c.users.Login(t.Context(), name, "s3cret") != nil, name)
+		require.Nil(t, c.users.Login(t.Context(), name, ""), name)
+		require.Nil(t, c.users.Login(t.Context(), name, "s3cre"), name)
 	}
 	require.Equal(t, []users.Tag{users.Management, users.Impersonator}, c.users["old"].Tags)
 	require.True(t, c.users["new"].MayMonitor())
@@ -77,6 +77,10 @@ func TestRealExports(t *testing.T) {
 	for _, name := range names {
 		text, err := os.ReadFile(name)
 		require.NoError(t, err)
+		if strings.HasSuffix(name, "rabbitmqctl.json") { // it lacks the internal exchange
+			const inner = `"exchanges":[{"name":"inner","vhost":"shop","type":"fanout","internal":true},`
+			text = []byte(strings.Replace(string(text), `"exchanges":[`, inner, 1))
+		}
 		_, err = read(string(text), Scope{})
 		require.ErrorContains(t, err, "topic_permissions[0]")
 		c, err := read(strings.Replace(string(text), `"^order"`, `".*"`, 1), Scope{})

@@ -51,8 +51,8 @@ func (d *Deployment) ReloadLogins(passwords map[string]string) error {
 }
 
 // checkPassword returns the user with that name and password. peer is the client's address.
-func checkPassword(all users.List, name, password, peer string) (*users.User, error) {
-	u := all.Login(name, password)
+func checkPassword(ctx context.Context, all users.List, name, password, peer string) (*users.User, error) {
+	u := all.Login(ctx, name, password)
 	if name == users.Guest && all[name] == nil {
 		return nil, errors.New("there is no user guest, unless the definitions have it and -amqp-guest is local or any")
 	}

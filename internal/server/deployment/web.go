@@ -63,7 +63,7 @@ func (ui webUI) logIn(r *http.Request) (user *users.User, operator bool, err err
 	name, password, _ := r.BasicAuth()
 	err = ui.guesses.Try(r.RemoteAddr, name, password, func() error {
 		operator = ui.isOperator(name, password)
-		user, _ = checkPassword(ui.deployment.Users(), name, password, peerOf(r)) // nil after an error, which grants nothing
+		user, _ = checkPassword(r.Context(), ui.deployment.Users(), name, password, peerOf(r)) // nil grants nothing
 		if !operator && !user.MayManage() {
 			return errNoManager
 		}

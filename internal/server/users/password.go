@@ -2,6 +2,7 @@ package users
 
 import (
 	"bytes"
+	"context"
 	"crypto/md5"
 	"crypto/rand"
 	"crypto/sha256"
@@ -23,6 +24,7 @@ const (
 	SHA256 Algorithm = "rabbit_password_hashing_sha256"
 	SHA512 Algorithm = "rabbit_password_hashing_sha512"
 	MD5    Algorithm = "rabbit_password_hashing_md5"
+	PBKDF2 Algorithm = "rabbit_password_hashing_pbkdf2_sha256"
 )
 
 var hashes = map[Algorithm]func() hash.Hash{SHA256: sha256.New, SHA512: sha512.New, MD5: md5.New}
@@ -34,6 +36,7 @@ var ErrUnknownAlgorithm = errors.New("the hashing algorithm is unknown")
 type Password struct {
 	Algorithm Algorithm
 	salt, sum []byte
+	derived   *derivedKey // in place of salt and sum, with PBKDF2
 }
 
 // ParseHash reads RabbitMQ's form, base64(salt + hash(salt + password)). Without an algorithm, the length of the hash selects one. The
@@ -42,12 +45,15 @@ func ParseHash(encoded string, algorithm Algorithm) (Password, error) {
 	if encoded == "" {
 		return Password{}, nil
 	}
-	if algorithm != "" && hashes[algorithm] == nil {
+	if algorithm != "" && algorithm != PBKDF2 && hashes[algorithm] == nil {
 		return Password{}, ErrUnknownAlgorithm
 	}
 	raw, err := base64.StdEncoding.DecodeString(encoded)
 	if err != nil {
 		return Password{}, errors.New("is not base64")
+	}
+	if (algorithm == "" || algorithm == PBKDF2) && len(raw) == derivedSaltBytes+derivedKeyBytes {
+		return Password{Algorithm: PBKDF2, derived: newDerivedKey(raw[:derivedSaltBytes], raw[derivedSaltBytes:])}, nil
 	}
 	for candidate, newHash := range hashes {
 		if (algorithm == "" || algorithm == candidate) && len(raw) == saltBytes+newHash().Size() {
@@ -79,7 +85,11 @@ func (p Password) hashOf(password string) []byte {
 	return h.Sum(nil)
 }
 
-// Matches compares in constant time. The empty password never matches.
-func (p Password) Matches(password string) bool {
+// Matches compares in constant time. The empty password never matches. With PBKDF2 it may wait for other checks, and is false if ctx ends
+// meanwhile.
+func (p Password) Matches(ctx context.Context, password string) bool {
+	if p.derived != nil {
+		return password != "" && p.derived.matches(ctx, password)
+	}
 	return subtle.ConstantTimeCompare(p.hashOf(password), p.sum) == 1 && password != ""
 }

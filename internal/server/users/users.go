@@ -1,8 +1,9 @@
-// Package users holds the users of a definitions file: their passwords, tags and permissions, which mean what they do in RabbitMQ. All
-// values are immutable once a List is built, and safe for concurrent use.
+// Package users holds the users of a definitions file: their passwords, tags and permissions, which mean what they do in RabbitMQ. No
+// user changes once a List is built, and all values are safe for concurrent use.
 package users
 
 import (
+	"context"
 	"maps"
 	"slices"
 )
@@ -86,14 +87,15 @@ func (p Pattern) Allows(name string) (bool, error) {
 // List maps names to users.
 type List map[string]*User
 
-// Login returns the user with that name and password, or nil. An unknown name costs a hash too, so that the time does not reveal it.
-func (l List) Login(name, password string) *User {
+// Login returns the user with that name and password, or nil. An unknown name costs a hash too, so that the time does not reveal it. That
+// hash is never PBKDF2: wrong passwords are limited for each name, so strangers could then use any amount of CPU.
+func (l List) Login(ctx context.Context, name, password string) *User {
 	u := l[name]
 	var want Password
 	if u != nil {
 		want = u.Password
 	}
-	if !want.Matches(password) {
+	if !want.Matches(ctx, password) {
 		return nil
 	}
 	return u

@@ -70,7 +70,7 @@ func (w *world) serveAMQP() (*amqp.Server, *peer) {
 	may := func(action remote.Action) func(string) bool {
 		return func(name string) bool { return w.caller.may(action, name) }
 	}
-	access := amqp.Access{Configure: may(remote.Configure), Write: may(remote.Publish), Read: may(remote.Consume), Inspect: true}
+	access := amqp.Access{Configure: may(remote.Configure), Write: may(remote.Publish), Read: may(remote.Consume)}
 	server, err := amqp.NewServer(w.host, amqp.Options{
 		Logger: w.log, Login: func(context.Context, amqp.Credentials) (amqp.Access, error) { return access, nil },
 	})
