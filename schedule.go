@@ -227,11 +227,12 @@ func (b *Broker) keepingSkip(ctx context.Context, err error, declarations []Decl
 // The policy must change in the call that ends the hold of Options.ScheduleWait, or the run that this deploy has missed would be skipped.
 // It stays on a full disk, and while the server or a member is of a release where a Declare without a policy would then be refused.
 func (b *Broker) declareOverSkip(ctx context.Context, declarations []Declaration, kept []model.Declaration) error {
-	err := b.backend.NeedSafeDefaults(ctx)
-	if errors.Is(err, ErrInvalid) || errors.Is(err, backend.ErrUnsupported) || errors.Is(err, ErrDiskFull) { // ErrOldMember is invalid too
-		return b.backend.Declare(ctx, kept)
-	} else if err != nil {
+	upgraded, err := backend.HasSafeDefaults(ctx, b.backend)
+	if err != nil {
 		return err
+	}
+	if !upgraded {
+		return b.backend.Declare(ctx, kept)
 	}
 	planned, err := b.backend.Reconcile(ctx, backend.ReconcileOptions{DryRun: true}, slices.Clone(kept))
 	conflicts := slices.ContainsFunc(planned.Differences, func(d model.Difference) bool { return d.Kind != model.Created })

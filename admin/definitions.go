@@ -55,7 +55,8 @@ func (o Omission) String() string { return definitions.Omission(o).String() }
 // publish ordinary messages with priority 4. Built-in exchanges such as amq.topic are included if something refers to them. The key of a
 // binding to a consistent-hash exchange becomes its Weight, and weights above 100 are scaled down.
 //
-// Errors: those of r, and a *bourse.InvalidError that names the place in the file, or "vhost".
+// Errors: those of r, and a *bourse.InvalidError that names the place in the file, or "vhost". A binding whose exchange is not in the
+// file is such an error, since RabbitMQ's exports omit internal exchanges.
 func ReadDefinitions(r io.Reader, vhost string) (Definitions, error) {
 	return DefinitionsOptions{VHost: vhost}.Read(r)
 }
@@ -83,7 +84,7 @@ type DefinitionsOptions struct {
 	// object names the settings that come from a policy, which the listener does not compare.
 	// Read then also gives bourse.MaxAckDeadline to the queues without a consumer timeout.
 	//
-	// With Import, a new queue equals one that a client declares. It keeps its type, its strict length limits and the two priorities of a
+	// With Import, a new queue equals one that a client declares. It keeps its type, its strict length limits and the priorities of a
 	// quorum queue, and a classic queue has no retry limit. The weights of a new consistent-hash exchange are not scaled down. Unlike a
 	// client's declaration, an import reads x-quorum-initial-group-size, and a client may leave out the arguments of an imported queue.
 	//
@@ -122,7 +123,7 @@ func ExportDefinitions(b *bourse.Broker, w io.Writer, vhost string) ([]Omission,
 // returns the objects and settings that have no equivalent in RabbitMQ.
 //
 // A queue becomes a quorum queue. It becomes a classic queue if it is transient, or has priorities, unlimited retries, DeleteOnCancel or
-// AllowGet. One that an AMQP client has declared keeps its type, unless it is a quorum queue with priorities.
+// AllowGet. One that an AMQP client has declared keeps its type, unless it is a quorum queue with x-max-priority.
 // All queues are durable, since RabbitMQ 4.3 refuses transient ones that are not exclusive. A classic queue has no delivery limit and no
 // consumer timeout. Exclusive queues and those named amq.* are omitted with their bindings. So are bindings that match binary, time or nil
 // header values, and those of a target that a negative Weight drains. Several bindings from a consistent-hash exchange to one target become

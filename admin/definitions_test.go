@@ -23,7 +23,7 @@ import (
 
 var forAMQP = admin.DefinitionsOptions{AMQP: true}
 
-const flagsFile = `{"exchanges":[
+const flagsFile = `{"rabbit_version":"4.2.5","exchanges":[
 	{"name":"flags","type":"fanout","durable":false,"auto_delete":true,"internal":true},
 	{"name":"later","type":"x-delayed-message","arguments":{"x-delayed-type":"topic"}},
 	{"name":"ruled","type":"direct"}],

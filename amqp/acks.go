@@ -17,7 +17,7 @@ const (
 	ack        settlement = iota
 	ackDurably            // ack, and wait until the ack is fsynced
 	retry                 // requeue, and count a failure
-	giveUp                // retry, without the queue's backoff
+	giveUp                // see unacked.giveUp
 	release               // requeue, without counting a failure
 	reject
 )
@@ -37,6 +37,7 @@ func (ch *channel) onSettle(tag uint64, multiple bool, v settlement) error {
 		c.mu.Unlock()
 		return refuse(preconditionFailed, "unknown delivery tag %d", tag)
 	}
+	c.oversized.noteSettled(ch, tag)
 	tags := []uint64{tag}
 	if multiple {
 		tags = ch.unacked.upTo(nil, tag)
@@ -140,7 +141,7 @@ func (ch *channel) apply(u unacked, v settlement) (err error) {
 	case retry:
 		err = d.Nack()
 	case giveUp:
-		err = d.NackAfter(0)
+		err = u.giveUp()
 	case release:
 		err = d.Release(0)
 	case reject:

@@ -76,6 +76,7 @@ type connection struct {
 	mu            sync.Mutex // guards the fields below, and the shared fields of channels, consumers and sources
 	changed       sync.Cond  // broadcast when confirms are done, output is written, deliveries are settled, or ctx ends
 	out           output
+	oversized     oversizedHeader
 	channels      map[uint16]*channel // changed by the reader only
 	consumers     int
 	unacked       int
@@ -135,6 +136,9 @@ func (c *connection) serve() {
 	c.mu.Unlock()
 	if lost {
 		c.abort()
+	}
+	if lost || errors.Is(err, errClientClosed) && reportsError(&c.method) {
+		c.blameOversized()
 	}
 	c.tearDown(lost)
 	c.server.remove(c)

@@ -2,6 +2,7 @@ package amqp
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
@@ -28,6 +29,7 @@ func (c *connection) queueOf(r resource, m *frame.Method) (declaredQueue, error)
 		return declaredQueue{}, args.err
 	}
 	args.note = amqpnote.Note{Type: d.Type(), Durable: &m.Durable, Digest: d.Digest(), ConsumerTimeout: d.NotedTimeout()}
+	d.Arguments.NoteDelayedRetry(&args.note)
 	err := args.finish(c.server)
 	q := declaredQueue{Queue: amqpargs.Convert(d), sent: d}
 	q.Note = args.note.String()
@@ -41,7 +43,7 @@ func (a *arguments) ofQueue() amqpargs.Arguments {
 		all[model.ArgConsumerTimeout] = timeout.Milliseconds()
 	}
 	for _, known := range amqpargs.Known {
-		if known.Name == model.ArgConsumerTimeout {
+		if v, _ := a.table.Get(known.Name); known.Name == model.ArgConsumerTimeout || known.Ignores(scalarOf(v)) {
 			continue
 		}
 		if v, ok := a.get(known.Name); ok && v.Type == 'S' {
@@ -51,6 +53,11 @@ func (a *arguments) ofQueue() amqpargs.Arguments {
 		}
 	}
 	return all
+}
+
+// lacksDelayedRetry reports whether q asks for a delayed retry that the existing queue does not have.
+func (q *declaredQueue) lacksDelayedRetry(have bourse.Queue) bool {
+	return amqpargs.IsDelayedRetry(&q.Retry) && !slices.Equal(q.Retry.Pauses, have.Retry.Pauses)
 }
 
 // compare returns an error if the existing queue differs from q in a setting that AMQP can express. Other settings are ignored, so a queue

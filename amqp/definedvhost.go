@@ -196,9 +196,11 @@ func (v *vhost) undeclared(ctx context.Context, d, since *definition) (missing [
 			warn(want.compare(r, v.queueAsDeclared(d, have)))
 			continue
 		}
-		created, err := v.newQueue(d, want, m)
-		if err != nil {
-			return nil, nil, errors.New(reasonOf(err))
+		created, err := v.newQueue(ctx, d, want, m)
+		if refusal, ok := errors.AsType[*exception](err); ok {
+			return nil, nil, errors.New(refusal.reason)
+		} else if err != nil {
+			return nil, nil, err
 		}
 		// The file may be the export of a live broker, whose subscribers never return. In memory their backlog would block its publishers.
 		if !v.clustered() {

@@ -20,11 +20,15 @@ type outgoing struct {
 // broker's budget.
 //
 // Properties cannot span frames. If they exceed the client's frame_max they are sent all the same, as RabbitMQ does: most clients take
-// them.
-func prepare(d *bourse.Delivery, t terms, account *outbound.Account, buffer []byte) outgoing {
+// them. oversized.go deals with the others.
+func (c *connection) prepare(d *bourse.Delivery, t terms, account *outbound.Account, buffer []byte) outgoing {
 	out := outgoing{delivery: d, terms: t, properties: encodeProperties(buffer, &d.Message, visibleDeaths(d))}
 	if t.showsCount && d.Redelivered() {
 		out.properties = withDeliveryCount(out.properties, d.Deliveries-1)
+	}
+	if c.exceedsFrame(&out) {
+		c.server.warnOnce("a message has a header beyond the frame_max of its AMQP consumer, which some clients cannot read", d.Queue,
+			c.vhost.queue(d.Queue))
 	}
 	out.body = account.Claim(d.Body)
 	if out.body != nil {
@@ -64,6 +68,9 @@ func (ch *channel) deliverLocked(m *frame.Method, out *outgoing, from *source, n
 	} else {
 		c.out.appendLargeContentLocked(ch.id, m, out.properties, out.body, c.frameMax)
 	}
+	if !noAck && c.exceedsFrame(out) {
+		c.oversized.noteSent(ch, m.DeliveryTag, out)
+	}
 	// Free the message's memory, since the client may leave the delivery unacked for days.
 	d.Message = bourse.Message{Transient: d.Transient, Priority: min(d.Priority, out.terms.topLevel)}
 	d.Deaths = nil
@@ -71,7 +78,9 @@ func (ch *channel) deliverLocked(m *frame.Method, out *outgoing, from *source, n
 		c.out.batch.noAck = append(c.out.batch.noAck, d)
 		return
 	}
-	u := unacked{tag: m.DeliveryTag, delivery: d, source: from, limited: out.terms.limited, quorum: out.terms.quorum}
+	u := unacked{
+		tag: m.DeliveryTag, delivery: d, source: from, limited: out.terms.limited, delays: out.terms.delays, quorum: out.terms.quorum,
+	}
 	if out.terms.timeout != 0 {
 		u.due = ch.timeout.clock.Now() + model.Instant(out.terms.timeout)
 	}

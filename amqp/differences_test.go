@@ -13,7 +13,7 @@ import (
 )
 
 func TestRedeliveriesDoNotStarveNormalPriority(t *testing.T) {
-	p := newTestServer(t).connect()
+	p := twoPriorityServer(t).connect()
 	p.declare(method{Queue: "q", Durable: true, Table: table("x-queue-type", "quorum")})
 	p.enqueue("q", "normal")
 	for _, body := range []string{"a", "b", "c"} {
@@ -33,7 +33,7 @@ func TestRedeliveriesDoNotStarveNormalPriority(t *testing.T) {
 
 func TestAMessageAtTheTailStarvesNoPriority(t *testing.T) {
 	for _, priority := range []byte{0, 9} {
-		s := newTestServer(t)
+		s := twoPriorityServer(t)
 		p := s.connect()
 		p.declare(method{Queue: "q", Durable: true, Table: table("x-queue-type", "quorum", "x-delivery-limit", -1)})
 		p.publish(method{RoutingKey: "q"}, frame.Properties{frame.Priority: {priority}}, "poison")
@@ -46,7 +46,7 @@ func TestAMessageAtTheTailStarvesNoPriority(t *testing.T) {
 }
 
 func TestAPurgeRestartsTheTurnsOfPriorities(t *testing.T) {
-	s := newTestServer(t)
+	s := twoPriorityServer(t)
 	p := s.connect()
 	p.declare(method{Queue: "q", Durable: true, Table: table("x-queue-type", "quorum")})
 	p.enqueue("q", "a", "b")

@@ -34,7 +34,7 @@ func (ch *channel) onGet(m *frame.Method) error {
 		backend.UnackedOf(d).Undo()
 		return err
 	}
-	out := prepare(d, ch.termsOfGet(&q), &account, nil)
+	out := c.prepare(d, ch.termsOfGet(&q), &account, nil)
 	account.Release()
 	stats, err := c.broker.QueueStatsContext(ctx, q.Name)
 	if unlessGone(err) != nil {

@@ -42,6 +42,7 @@ var argumentCases = []object{
 	{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "key"},
 	{"x-bourse-group-concurrency": -1, "x-bourse-group-rate": 5, "x-bourse-group-max-length": 4},
 	{"x-bourse-group-rate": 5, "x-bourse-group-rate-period": 30 * dayMillis}, {"x-queue-mode": "lazy"},
+	{"x-delayed-retry-type": "failed", "x-delayed-retry-min": 1000, "x-delayed-retry-max": 5000}, {"x-delayed-retry-min": "soon"},
 }
 
 // anotherBroker is for a test with several brokers, where the leak check of brokertest.Open would find the others.
@@ -258,7 +259,7 @@ func TestQueuesOfTheLastRelease(t *testing.T) {
 	text, err := os.ReadFile("testdata/queues-3b12fdf3.jsonl")
 	require.NoError(t, err)
 	require.NotEmpty(t, text)
-	s := newTestServer(t)
+	s := twoPriorityServer(t)
 	p := s.connect()
 	brokers := map[bool]*bourse.Broker{false: anotherBroker(t), true: anotherBroker(t)}
 	for line := range bytes.Lines(text) {

@@ -51,17 +51,14 @@ func noteDeclared(stored string, t frame.Table, names []string) (string, amqpdef
 			note.Declared[name], _ = json.Marshal(escape(v.Text())) // JSON cannot hold all bytes. Marshal cannot fail for a string.
 		}
 	}
-	if len(note.String()) > bourse.MaxNoteBytes {
-		note.Arguments = nil
-	}
-	return note.String(), note.Declared
+	return note.Within(bourse.MaxNoteBytes), note.Declared
 }
 
-// newQueue returns the queue to create for a declaration: want itself, or what the policies of d make of it.
-func (v *vhost) newQueue(d *definition, want declaredQueue, m *frame.Method) (bourse.Queue, error) {
-	q := want.Queue
-	if d == nil {
-		return q, nil
+// newQueue returns the queue to create for a declaration: want with its priorities, and what the policies of d make of it.
+func (v *vhost) newQueue(ctx context.Context, d *definition, want declaredQueue, m *frame.Method) (bourse.Queue, error) {
+	q, err := v.withNewPriorities(ctx, d, want.Queue)
+	if err != nil || d == nil {
+		return q, err
 	}
 	var declared amqpdefs.Arguments
 	q.Note, declared = noteDeclared(q.Note, m.Table, amqpdefs.QueuePolicyArguments)
@@ -70,6 +67,19 @@ func (v *vhost) newQueue(d *definition, want declaredQueue, m *frame.Method) (bo
 		return q, err
 	}
 	return v.withArguments(q, want.sent.Type(), arguments)
+}
+
+// withNewPriorities gives a new quorum queue strict priorities. It keeps two if d has it from an older RabbitMQ, or if a member of the
+// cluster would not know the default priority.
+func (v *vhost) withNewPriorities(ctx context.Context, d *definition, q bourse.Queue) (bourse.Queue, error) {
+	if !q.QuorumPriorities || d != nil && d.TwoPriorities && d.queues[q.Name] != nil {
+		return q, nil
+	}
+	upgraded, err := v.hasSafeDefaults(ctx)
+	if !upgraded {
+		return q, err
+	}
+	return amqpargs.WithStrictPriorities(q), nil
 }
 
 // withArguments returns q with the settings that a policy can set taken from arguments.
@@ -95,6 +105,9 @@ func (d *definition) declaredArguments(q bourse.Queue) (typ string, declared amq
 	}
 	note := amqpnote.Parse(q.Note)
 	if note.Declared != nil {
+		for name, value := range amqpargs.NotedDelayedRetry(note) { // an old note has them only in Arguments
+			note.Declared[name], _ = json.Marshal(value) // Marshal cannot fail for a string or a number.
+		}
 		return note.Type, note.Declared, true
 	}
 	inFile := d.queues[q.Name]
@@ -121,16 +134,16 @@ func (v *vhost) queueAsDeclared(d *definition, q bourse.Queue) bourse.Queue {
 // createDeclared creates the queue of a queue.declare. The caller holds lockName, so Enforce either has not looked at the name yet or waits
 // for it. But Enforce may have listed the queues already.
 func (v *vhost) createDeclared(c *connection, want declaredQueue, m *frame.Method) error {
+	ctx, cancel := c.call()
+	defer cancel()
 	d := v.defined.Load()
-	q, err := v.newQueue(d, want, m)
+	q, err := v.newQueue(ctx, d, want, m)
 	if err == nil {
 		err = v.createQueue(c, q)
 	}
 	if err != nil || v.defined.Load() == d {
 		return err
 	}
-	ctx, cancel := c.call()
-	defer cancel()
 	return v.enforceOnQueue(ctx, q.Name, new(amqpdefs.Outcome))
 }
 

@@ -100,6 +100,21 @@ func setDelay(m *bourse.Message, v frame.Value) error {
 	return nil
 }
 
+// setDeliveryTime follows RabbitMQ 4.4: the time is an integer of milliseconds since 1970 or a timestamp, and anything else is no delay.
+func setDeliveryTime(m *bourse.Message, v frame.Value, now time.Time) error {
+	millis, _ := v.Int() // 0 if it is no integer
+	if seconds, ok := v.Seconds(); ok {
+		millis = int64(min(uint64(seconds), math.MaxInt64/1000)) * 1000 // a timestamp has no sign
+	}
+	switch {
+	case millis > now.Add(bourse.MaxDelay).UnixMilli():
+		return refuse(preconditionFailed, "x-opt-delivery-time is more than ten years ahead; its unit is milliseconds since 1970")
+	case millis > 0:
+		m.DeliverAt = time.UnixMilli(millis)
+	}
+	return nil
+}
+
 // The encoded delivery modes. They are shared, and never modified.
 var transientMode, persistentMode = []byte{1}, []byte{2}
 

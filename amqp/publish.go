@@ -136,8 +136,8 @@ func (ch *channel) onHeader(payload []byte) error {
 	return setProperties(&in.message, &p)
 }
 
-// readRouting applies the properties that affect routing: the headers CC, BCC, x-delay and bourse.group, and reply-to. It reports whether
-// it has changed p.
+// readRouting applies the properties that affect routing: reply-to, and the headers CC, BCC, x-delay, x-opt-delivery-time and bourse.group.
+// It reports whether it has changed p.
 func (ch *channel) readRouting(m *bourse.Message, p *frame.Properties) (changed bool, err error) {
 	c, hidden, grouped := ch.conn, false, false
 	for name, v := range frame.Table(p[frame.Headers]).All() {
@@ -154,6 +154,8 @@ func (ch *channel) readRouting(m *bourse.Message, p *frame.Properties) (changed 
 				c.vhost.upgrades.done.Store(false)
 				err = setDelay(m, v)
 			}
+		case "x-opt-delivery-time":
+			err = setDeliveryTime(m, v, c.timers.now())
 		case bourse.GroupHeader:
 			if !grouped {
 				err = setGroup(m, p[frame.Headers])

@@ -100,7 +100,7 @@ func (s *source) takeLocked(ctx context.Context, account *outbound.Account) bool
 		err = s.parked.check(ch.conn, d)
 	}
 	if err == nil {
-		out = prepare(d, k.terms, account, s.properties[:0])
+		out = ch.conn.prepare(d, k.terms, account, s.properties[:0])
 	}
 	account.Release()
 	alive := err == nil

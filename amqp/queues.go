@@ -174,7 +174,11 @@ func (c *connection) declareQueue(r resource, m *frame.Method) error {
 		have, err = v.findQueue(c, r.name) // Go code or another node has just created it
 	}
 	if err == nil {
-		err = want.compare(r, v.queueAsDeclared(defined, have))
+		declared := v.queueAsDeclared(defined, have)
+		err = want.compare(r, declared)
+		if err == nil && want.lacksDelayedRetry(declared) {
+			c.server.warnOnce("a redeclaration does not change the delayed retry of a queue; use a policy, or delete the queue", r.name, r)
+		}
 	}
 	if err != nil || have.Expires == 0 && !have.AutoDelete && !have.DeleteOnCancel {
 		return err

@@ -31,7 +31,7 @@ func (ch *channel) abandon(sources []*source, byClient bool) {
 			case u.overdue(now):
 				backend.UnackedOf(u.delivery).Fail()
 			case byClient && u.limited:
-				_ = u.delivery.NackAfter(0)
+				_ = u.giveUp()
 			case !u.held && u.needsRelease():
 				_ = u.delivery.Release(0)
 			}

@@ -15,6 +15,7 @@ type terms struct {
 	// limited says that basic.recover and closing the channel count towards x-delivery-limit. They do not for a queue from Go, whose jobs
 	// may have no retries, and would be dead-lettered by a worker that stops before it has started them.
 	limited  bool
+	delays   bool // they also wait for the queue's delayed retry; implies limited
 	quorum   bool
 	topLevel uint8 // the highest priority that the queue tells from others
 }
@@ -34,7 +35,8 @@ func (ch *channel) termsOfGet(q *bourse.Queue) terms {
 
 func (s *Server) termsOf(q *bourse.Queue, note *amqpnote.Note) terms {
 	typ := amqpargs.TypeOf(q, note)
-	t := terms{showsCount: typ != "classic", limited: typ != "" && q.MaxRetries != bourse.NoLimit}
+	t := terms{showsCount: typ != "classic", delays: typ != "" && amqpargs.IsDelayedRetry(&q.Retry)}
+	t.limited = t.delays || typ != "" && q.MaxRetries != bourse.NoLimit
 	t.quorum = typ == "quorum"
 	t.topLevel = uint8(max(q.Priorities-1, 0))
 	if timeout := s.consumerTimeout(note, q.AckDeadline); timeout != q.AckDeadline {

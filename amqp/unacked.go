@@ -15,6 +15,7 @@ type unacked struct {
 	source   *source          // nil for basic.get
 	due      model.Instant    // when its consumer timeout ends; 0: at its ack deadline
 	limited  bool             // see terms
+	delays   bool             // likewise
 	quorum   bool             // likewise
 	renewed  bool             // its ack deadline has been extended towards due
 	held     bool             // an open transaction has settled it
@@ -40,6 +41,14 @@ func sortForSettling(all []unacked, v settlement) {
 
 // retriesAtTail reports whether a nack moves the message to the tail of its queue, see amqpargs.RequeueAtTail.
 func (u *unacked) retriesAtTail() bool { return u.quorum && !u.limited }
+
+// giveUp requeues u, and counts a failure. Of all backoffs, only a delayed retry applies, as in RabbitMQ.
+func (u *unacked) giveUp() error {
+	if u.delays {
+		return u.delivery.Nack()
+	}
+	return u.delivery.NackAfter(0)
+}
 
 // unackedList holds the unacked deliveries of a channel, sorted by tag. Settled entries stay as holes until they make up half of the list.
 // A ring buffer indexed by tag would grow without bound behind one delivery that is never settled.

@@ -7,11 +7,12 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpargs"
 	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
 )
 
-// The queues and exchanges of clients get StrictLimits, QuorumPriorities, DiscardUnroutable and Delayed without asking for them. Old data
-// has declarations without those settings, so the listener adds them in the background.
+// The queues and exchanges of clients get StrictLimits, QuorumPriorities, DiscardUnroutable and Delayed without asking for them, and a
+// backoff for their delayed retry. Old data has declarations without those settings, so the listener adds them in the background.
 
 // upgradeState says whether a virtual host may have declarations that lack those settings.
 type upgradeState struct {
@@ -24,7 +25,14 @@ const upgradesPerTick = 50
 
 // upgradedQueue returns q with those settings. It reports whether q is a client's queue that lacks a setting.
 func upgradedQueue(q bourse.Queue) (_ bourse.Queue, changed bool) {
-	typ := amqpnote.Parse(q.Note).Type
+	note := amqpnote.Parse(q.Note)
+	typ := note.Type
+	// With Declared, the policies decide.
+	backoff, delays := amqpargs.NotedDelayedRetry(note).DelayedRetry()
+	if delays && typ != "" && note.Declared == nil && len(q.Retry.Pauses) == 0 && !amqpargs.HasOwnBackoff(&q) {
+		q.Retry = backoff
+		changed = true
+	}
 	if typ != "" && !q.StrictLimits && (q.MaxMessages > 0 || q.MaxBytes > 0) && q.Overflow != bourse.Block {
 		q.StrictLimits = true
 		changed = true

@@ -31,6 +31,9 @@ type vhost struct {
 	upgrades upgradeState
 	starting atomic.Bool // the topology of that file may not exist yet
 
+	safeDefaults atomic.Bool // hasSafeDefaults has been true
+	badHeaders   closeCounts
+
 	// names are locks, chosen by the hash of a queue's name. They serialize the creation and deletion of a queue, so that owners stays in
 	// step with the broker. They are held during calls of the broker. A goroutine holds at most one, and takes it before mu.
 	names [64]sync.Mutex
@@ -60,6 +63,18 @@ func (v *vhost) learnNode(ctx context.Context) error {
 		v.node.Store(new(stats.Cluster.Node))
 	}
 	return err
+}
+
+// hasSafeDefaults reports whether every replica of the broker follows machine.RulesSafeDefaults.
+func (v *vhost) hasSafeDefaults(ctx context.Context) (bool, error) {
+	if v.safeDefaults.Load() {
+		return true, nil
+	}
+	has, err := backend.HasSafeDefaults(ctx, backend.PartsOf(v.broker).Backend)
+	if has {
+		v.safeDefaults.Store(true)
+	}
+	return has, err
 }
 
 func (v *vhost) clustered() bool {

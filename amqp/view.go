@@ -156,6 +156,7 @@ func queueArguments(q bourse.Queue, typ string) map[string]any {
 	if all["x-overflow"] == "drop-head" {
 		delete(all, "x-overflow")
 	}
+	maps.Copy(all, amqpargs.DelayedRetryOf(&q))
 	return all
 }
 

@@ -2,6 +2,7 @@ package backend
 
 import (
 	"context"
+	"errors"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
@@ -99,6 +100,16 @@ type Declarer interface {
 
 	// Delete removes all of ds, or nothing if one of them does not meet the conditions.
 	Delete(ctx context.Context, only model.RemoveOnly, ds []model.Declaration) error
+}
+
+// HasSafeDefaults asks NeedSafeDefaults, for a caller that can do without the feature. It is false while the server or a member is of an
+// older release, and if a full disk keeps the feature from starting.
+func HasSafeDefaults(ctx context.Context, b Backend) (bool, error) {
+	err := b.NeedSafeDefaults(ctx)
+	if errors.Is(err, engine.ErrInvalid) || errors.Is(err, ErrUnsupported) || errors.Is(err, engine.ErrDiskFull) {
+		return false, nil // ErrOldMember is invalid too
+	}
+	return err == nil, err
 }
 
 // ReconcileOptions is bourse.ReconcileOptions.

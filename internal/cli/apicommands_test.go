@@ -486,7 +486,7 @@ func TestTailAndTopFollow(t *testing.T) {
 	require.Len(t, column(t, closed.ok("top", "-json"), "queues"), 1)
 }
 
-var rabbitFile = filepath.Join("..", "..", "admin", "internal", "definitions", "testdata", "rabbitmq", "3.10.8", "rabbitmqctl.json")
+var rabbitFile = filepath.Join("..", "..", "admin", "internal", "definitions", "testdata", "rabbitmq", "3.10.8", "management.json")
 
 func TestDefinitions(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new")
@@ -502,7 +502,7 @@ func TestDefinitions(t *testing.T) {
 	require.Contains(t, tool(exitError, "import", rabbitFile, "-vhost", "shop"), "nothing is imported yet")
 	require.Contains(t, tool(exitOK, "import", rabbitFile, "-vhost", "shop", "-dry-run"), `queue "events": left out: there are no streams`)
 	require.NoDirExists(t, dir)
-	require.Contains(t, tool(exitOK, "import", rabbitFile, dir, "-create", "-vhost", "shop"), "9 exchanges, 23 queues and 15 bindings")
+	require.Contains(t, tool(exitOK, "import", rabbitFile, dir, "-create", "-vhost", "shop"), "10 exchanges, 23 queues and 16 bindings")
 	tool(exitOK, "import", rabbitFile, dir, "-vhost", "shop")
 	export := filepath.Join(t.TempDir(), "export.json")
 	require.Contains(t, tool(exitOK, "export", dir, export), `queue "mail", MaxRetries: left out`)

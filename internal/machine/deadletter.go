@@ -27,6 +27,9 @@ func bySeqDying(a, b dying) bool { return a.Seq < b.Seq }
 // deadLetter marks e as dead. Unless the queue drops it, e stays in the state dying until it has reached its dead-letter queues.
 func (q *Queue) deadLetter(e Entry, reason model.DeathReason, note string, out []Effect) []Effect {
 	dropped := q.Def.DeadLetter.Discard || reason.DropsByDefault() && !q.Def.DeadLetter.HasTarget()
+	if dropped && model.IsOversizedNote(note) && q.rules.parksOversized() {
+		dropped = false
+	}
 	return q.deadLetterOrDrop(e, reason, note, dropped, out)
 }
 
@@ -283,3 +286,6 @@ func (q *Queue) checkCopies() {
 		invariant.Check(q.IsDying(c.seq), "queue 26: queue %d has a copy of message %d, which is not dying", c.target, c.seq)
 	}
 }
+
+// parksOversized reports whether a reject with model.OversizedNote overrides DeadLetter.Discard.
+func (r Rules) parksOversized() bool { return r >= RulesSafeDefaults }

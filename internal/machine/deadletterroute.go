@@ -38,7 +38,7 @@ func RouteDead(
 		return []model.QueueID{model.ParkingID}, model.AddDeath(had, death), model.ReasonOrphan
 	}
 	deaths = model.AddDeath(had, death)
-	if !def.DeadLetter.HasTarget() {
+	if !def.DeadLetter.HasTarget() || model.IsOversizedNote(e.Note) {
 		return []model.QueueID{model.ParkingID}, deaths, ""
 	}
 	dead := def.AsDeadLetter(*m)

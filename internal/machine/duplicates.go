@@ -99,7 +99,7 @@ func (q *Queue) handleDuplicate(in *incoming, out []Effect) (again bool, kept in
 		}
 		return true, 1, out
 	default:
-		if level := q.level(in.Priority); level > e.Level {
+		if level := q.levelOf(in); level > e.Level {
 			q.move(at, level)
 		}
 	}
@@ -126,8 +126,10 @@ func (q *Queue) waitingMessage(id dedup.ID) (at model.Position, e Entry, ok bool
 	return model.Position{}, Entry{}, false
 }
 
-// remember records the id of a message that has just arrived. It ignores steps, so that no duplicate replaces one.
+// remember records the id of a message that has just arrived. It ignores steps, so that no duplicate replaces one. It also gives
+// the message its default priority.
 func (q *Queue) remember(e *Entry, in *incoming, from origin) {
+	e.Level = q.levelOf(in)
 	d := q.dedup()
 	if !d.Enabled() || in.known != nil || q.retained != nil && !q.retained.dedup.records(q.now) {
 		return

@@ -15,6 +15,24 @@ func (q *Queue) level(priority uint8) uint8 {
 	return uint8(min(int(priority), q.Def.Priorities-1))
 }
 
+// levelOf returns the level for a message that arrives. One command stores a message in queues of several types, so the default priority of
+// a quorum queue cannot be among its attributes.
+func (q *Queue) levelOf(in *incoming) uint8 {
+	if in.Priority == 0 && model.IsStrictQuorum(q.Def.Note) && q.rules.hasDefaultPriority() && !in.hasPriority() {
+		return q.level(model.StrictDefaultPriority)
+	}
+	return q.level(in.Priority)
+}
+
+// hasPriority reports whether the publisher has set a priority. Of a step, the machine knows only the number.
+func (in *incoming) hasPriority() bool {
+	if in.known != nil || in.Flags&model.FlagProperties == 0 {
+		return in.Priority != 0
+	}
+	e := in.envelope()
+	return e.HasPriority()
+}
+
 // priorityFor returns a priority that gives a message that level.
 func (q *Queue) priorityFor(level uint8) uint8 {
 	if q.Def.QuorumPriorities && level > 0 && q.rules.restoresQuorumLevel() {
@@ -173,3 +191,6 @@ func (q *Queue) quorumNext() (level int, g *groups.Group) {
 	}
 	return level, g
 }
+
+// hasDefaultPriority reports whether a message without a priority counts as model.StrictDefaultPriority where the queue asks for that.
+func (r Rules) hasDefaultPriority() bool { return r >= RulesSafeDefaults }

@@ -14,6 +14,9 @@ const (
 	ArgSingleActiveConsumer = "x-single-active-consumer"
 	ArgDeadLetterExchange   = "x-dead-letter-exchange"
 	ArgDeadLetterRoutingKey = "x-dead-letter-routing-key"
+	ArgDelayedRetryType     = "x-delayed-retry-type"
+	ArgDelayedRetryMin      = "x-delayed-retry-min"
+	ArgDelayedRetryMax      = "x-delayed-retry-max"
 	ArgInitialGroupSize     = "x-quorum-initial-group-size"
 )
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpprop"
 	"github.com/boursemq/bourse/internal/route"
 )
 
@@ -42,6 +43,7 @@ const (
 	classicMark  = `{"type":"classic"`
 	quorumMark   = `{"type":"quorum"`
 	importedMark = `"imported":true`
+	strictMark   = `"strictPriorities":true` // comes first, or directly behind quorumMark
 )
 
 // OfAMQP reports whether the queue was declared by an AMQP client or a definitions file, or was imported for AMQP clients.
@@ -51,8 +53,27 @@ func (d *Settings) OfAMQP() bool {
 
 // IsQuorum reports whether OfAMQP is true, and the queue stands for a quorum queue.
 func (d *Settings) IsQuorum() bool {
-	return strings.HasPrefix(d.Note, quorumMark) || d.QuorumPriorities && strings.Contains(d.Note, importedMark)
+	return strings.HasPrefix(d.Note, quorumMark) || (d.QuorumPriorities || IsStrictQuorum(d.Note)) && strings.Contains(d.Note, importedMark)
 }
+
+// IsStrictQuorum reports whether the queue with that Note was created with the priorities of a quorum queue in RabbitMQ 4.3. No such queue
+// is created before engine.FeatureSafeDefaults.
+func IsStrictQuorum(note string) bool {
+	return strings.HasPrefix(note, quorumMark+","+strictMark) || strings.HasPrefix(note, "{"+strictMark)
+}
+
+// The priorities of a queue for which IsStrictQuorum is true.
+const (
+	StrictQuorumLevels    = 32
+	StrictDefaultPriority = 4 // of a message that has none
+)
+
+// OversizedNote begins the note with which the AMQP listener rejects a message that a client cannot read. No consumer has judged that
+// message, so it is parked, whatever Settings.DeadLetter says.
+const OversizedNote = "header beyond frame_max: "
+
+// IsOversizedNote reports whether the note of a reject begins with OversizedNote.
+func IsOversizedNote(note string) bool { return strings.HasPrefix(note, OversizedNote) }
 
 // The priorities of a queue with Settings.QuorumPriorities.
 const (
@@ -79,6 +100,9 @@ func DelayQueue(exchange string, exchangeGone bool) Settings {
 
 // IsDelayQueue reports whether d comes from DelayQueue.
 func (d *Settings) IsDelayQueue() bool { return route.IsDelayQueue(d.Name) }
+
+// HasPriority reports whether the publisher has set a priority. Only AMQP can tell 0 from none.
+func (m *Envelope) HasPriority() bool { return m.Priority != 0 || amqpprop.HasPriority(m.properties) }
 
 // Content returns what exchanges may read of m. deaths is its history, if it is a dead letter.
 func (m *Message) Content(deaths []Death) route.Content {

@@ -34,6 +34,9 @@ func (d Settings) WithImplied(have Settings) Settings {
 		d.QuorumPriorities = true
 		d.Priorities = QuorumLevels
 	}
+	if IsStrictQuorum(have.Note) && have.Priorities == StrictQuorumLevels && d.Priorities <= 1 {
+		d.Priorities = StrictQuorumLevels
+	}
 	return d
 }
 

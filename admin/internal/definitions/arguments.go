@@ -57,6 +57,9 @@ func (c *importer) argument(queue, key string, a amqpargs.Argument, sources []se
 		if a.Name == model.ArgOverflow && !amqpargs.IsOverflow(text) {
 			first.fail(first.key, "drop-head, reject-publish or reject-publish-dlx")
 		}
+		if a.Ignores(text) { // only a policy's value gets here
+			first.fail(first.key, retryTypes)
+		}
 		return text
 	}
 	switch n, _ := lowestLimit(sources, a.Min); {
@@ -113,9 +116,4 @@ func (s *settingSources) noteOfUnused() (note amqpnote.Note) {
 }
 
 // storedNote returns the text of a note. The arguments without effect are left out if it is too long.
-func storedNote(note amqpnote.Note) string {
-	if len(note.String()) > bourse.MaxNoteBytes {
-		note.Arguments = nil
-	}
-	return note.String()
-}
+func storedNote(note amqpnote.Note) string { return note.Within(bourse.MaxNoteBytes) }

@@ -50,7 +50,7 @@ func (c *importer) binding(t table) {
 		return
 	}
 	if !exists {
-		c.omit("binding", name, "", "left out: %s", c.missing(typ, target))
+		c.lacksEnd(t, name, typ, target)
 		return
 	}
 	if inFile || !c.hasExchange(b.Exchange) {
@@ -58,7 +58,7 @@ func (c *importer) binding(t table) {
 	}
 	kind, ok := c.kind(b.Exchange)
 	if !ok {
-		c.omit("binding", name, "", "left out: %s", c.missing("exchange", b.Exchange))
+		c.lacksEnd(t, name, "exchange", b.Exchange)
 		return
 	}
 	c.unknownFields("binding", name, t, "source", "vhost", "destination", "destination_type", "routing_key", "arguments", exactField)

@@ -100,8 +100,16 @@ func TestDefinitionsOfRealNodes(t *testing.T) {
 	}
 }
 
+// withInternalExchange requires that an export of rabbitmqctl is refused, and adds what the error asks for.
+func withInternalExchange(t *testing.T, file []byte) []byte {
+	const entry = `{"name": "inner", "vhost": "shop", "durable": true, "internal": true, "type": `
+	_, err := readHost(bytes.NewReader(file), "shop")
+	require.ErrorContains(t, err, "add "+entry)
+	return bytes.Replace(file, []byte(`"exchanges":[`), []byte(`"exchanges":[`+entry+`"fanout"},`), 1)
+}
+
 func checkRabbitFiles(t *testing.T, dir, version string) {
-	file := readFile(t, filepath.Join(dir, "rabbitmqctl.json"))
+	file := withInternalExchange(t, readFile(t, filepath.Join(dir, "rabbitmqctl.json")))
 	b, d := imported(t, file, "shop")
 	require.NoError(t, b.CheckContext(t.Context(), admintest.AsImported(
 		bourse.Queue{Name: "billing", MaxRetries: 5, Replicas: 1, DeadLetter: bourse.DeadLetter{Exchange: "dead", RoutingKey: "billing"}},
@@ -114,7 +122,7 @@ func checkRabbitFiles(t *testing.T, dir, version string) {
 		bourse.Binding{Exchange: "by-customer", Queue: "shard.2", Weight: 100},
 	)...))
 	listed := []string{
-		"binding inner -> trail", "exchange by-customer hash-header", "exchange by-customer weights", "exchange lottery",
+		"exchange inner internal", "exchange by-customer hash-header", "exchange by-customer weights", "exchange lottery",
 		"exchange passing durable", "exchange passing auto_delete", "queue mail expires",
 		"queue mail max-length-bytes", "queue mail x-owner", "queue mail x-queue-mode", "queue events", "queue session durable",
 		"queue session x-single-active-consumer",
@@ -145,11 +153,7 @@ func checkRabbitFiles(t *testing.T, dir, version string) {
 
 	_, err := importHost(t.Context(), b, bytes.NewReader(file), "shop")
 	require.NoError(t, err, "a second time")
-	// Only the management plugin exports internal exchanges.
-	require.NoError(t, b.Declare(t.Context(), bourse.Exchange{Name: "inner", Kind: bourse.Fanout},
-		bourse.Binding{Exchange: "inner", Queue: "trail"}))
-	other, d := imported(t, readFile(t, filepath.Join(dir, "management.json")), "shop")
-	require.Contains(t, omitted(t, d.Omissions), "exchange inner internal")
+	other, _ := imported(t, readFile(t, filepath.Join(dir, "management.json")), "shop")
 	require.ElementsMatch(t, inspect.Declarations(t, b), inspect.Declarations(t, other))
 	other, _ = imported(t, readFile(t, filepath.Join(dir, "shop.json")), "")
 	require.ElementsMatch(t, inspect.Declarations(t, b), inspect.Declarations(t, other))
@@ -302,7 +306,8 @@ func TestDefinitionsExported(t *testing.T) {
 		"binding flagged -> same Note", "queue strict DeadLetterRefused", "queue other GroupMaxMessages", "queue other MaxCrashes",
 	}, omitted(t, omissions))
 	b := declaredBroker(t)
-	d, err := definitions.Import(t.Context(), b, bytes.NewReader(asRabbitReads(t, file.Bytes())), definitions.Options{AMQP: true})
+	back := bytes.Replace(asRabbitReads(t, file.Bytes()), []byte("{"), []byte(`{"rabbit_version":"4.2.5",`), 1) // for QuorumPriorities
+	d, err := definitions.Import(t.Context(), b, bytes.NewReader(back), definitions.Options{AMQP: true})
 	require.NoError(t, err)
 	require.Equal(t, "shop", d.VHost)
 	require.NoError(t, b.CheckContext(t.Context(), admintest.AsImported(all[0], all[1], all[6], all[7], all[8], all[9], all[11],

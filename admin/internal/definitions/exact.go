@@ -72,7 +72,9 @@ func (c *importer) statedQueue(t table, s *settingSources, typ string) bourse.Qu
 	d := c.declaration(t, s, typ)
 	q := c.withoutClientDefaults(c.convert(d, s), d)
 	q.AllowGet = false
-	q.Retry = bourse.Backoff{}
+	if !amqpargs.IsDelayedRetry(&q.Retry) {
+		q.Retry = bourse.Backoff{}
+	}
 	return q
 }
 

@@ -169,9 +169,10 @@ func (x *exporter) queueEntry(q bourse.Queue) jsonObject {
 	// merely repeats a default.
 	typ := cmp.Or(amqpNote.Type, amqpNote.ImportedType)
 	fromAMQP := typ == "classic" || typ == "quorum"
+	maxPriority := q.Priorities > 1 && !amqpargs.HasTypePriorities(&q)
 	a := jsonObject{"x-queue-type": "quorum"}
 	switch retries, unlimited := cmp.Or(q.MaxRetries, bourse.DefaultRetries), q.MaxRetries == bourse.NoLimit; {
-	case q.Transient, q.Priorities > 1 && !q.QuorumPriorities, q.DeleteOnCancel, q.AllowGet, typ == "classic",
+	case q.Transient, maxPriority, q.DeleteOnCancel, q.AllowGet, typ == "classic",
 		unlimited && !fromAMQP:
 		a["x-queue-type"] = "classic"
 		if !unlimited {
@@ -185,11 +186,15 @@ func (x *exporter) queueEntry(q bourse.Queue) jsonObject {
 	if q.Transient || amqpNote.Durable != nil && !*amqpNote.Durable {
 		x.omit("queue", q.Name, "Transient", "exported as durable: RabbitMQ 4.3 refuses a transient queue that is not exclusive")
 	}
-	if q.QuorumPriorities && a["x-queue-type"] == "classic" {
+	if amqpargs.HasTypePriorities(&q) && a["x-queue-type"] == "classic" {
 		x.omit("queue", q.Name, "QuorumPriorities", "left out: its other settings make this a classic queue")
 	}
-	if q.Priorities > 1 && !q.QuorumPriorities {
+	if maxPriority {
 		a["x-max-priority"] = q.Priorities - 1
+	}
+	if retry := amqpargs.DelayedRetryOf(&q); retry != nil && a["x-queue-type"] == "quorum" {
+		maps.Copy(a, retry)
+		q.Retry = bourse.Backoff{}
 	}
 	if q.Replicas > 0 && a["x-queue-type"] == "quorum" {
 		a[model.ArgInitialGroupSize] = q.Replicas

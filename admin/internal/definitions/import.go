@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
 )
 
 // importer converts one virtual host.
@@ -30,8 +31,9 @@ type importer struct {
 	bindings       []bourse.Binding
 	forServer      bool               // the bindings are for a server's AMQP clients
 	hashBound      map[[3]string]bool // the source and target of each binding of a ConsistentHash exchange
-	unlimited      int                // queues that have no delivery limit in RabbitMQ
-	prioritized    int                // quorum queues that have priorities in RabbitMQ, and none here
+	missingEnds    missingEnds
+	unlimited      int // queues that have no delivery limit in RabbitMQ
+	prioritized    int // quorum queues that have priorities in RabbitMQ, and none here
 }
 
 // targetBroker is the broker for which a file is converted, with its existing declarations. The zero value stands for no broker.
@@ -43,6 +45,8 @@ type targetBroker struct {
 	queues    map[string]bourse.Queue
 	factored  map[[3]string]bool // the ends of the bindings with a WeightFactor
 	members   int                // of the cluster; 0 for a single process
+
+	safeDefaults bool // see backend.HasSafeDefaults; asked only for Options.AMQP
 }
 
 func newTargetBroker(ctx context.Context, b *bourse.Broker) (targetBroker, error) {
@@ -90,6 +94,13 @@ func (f *File) Convert(ctx context.Context, o Options, b *bourse.Broker) (Result
 			return Result{}, err
 		}
 	}
+	if b != nil && o.AMQP {
+		var err error
+		target.safeDefaults, err = backend.HasSafeDefaults(ctx, backend.PartsOf(b).Backend)
+		if err != nil {
+			return Result{}, err
+		}
+	}
 	vhost, sizes, err := f.chooseHost(o.VHost)
 	err = cmp.Or(f.err, err)
 	if err != nil {
@@ -110,6 +121,7 @@ func (f *File) Convert(ctx context.Context, o Options, b *bourse.Broker) (Result
 	for t := range c.inHost("bindings") {
 		c.binding(t)
 	}
+	c.refuseMissingEnds()
 	c.factorWeights()
 	c.scaleWeights()
 	c.followReferences()
@@ -185,17 +197,25 @@ func (c *importer) hasQueue(name string) bool { return c.isQueue[name] || c.targ
 
 // missing says why an exchange or a queue does not exist after the import.
 func (c *importer) missing(kind, name string) string {
-	where := "not in the file"
-	if c.target.b != nil {
-		where = "neither in the file nor in the broker"
-	}
-	switch {
-	case kind == "queue" && !c.namedQueues[name]:
-		return fmt.Sprintf("queue %.255q is %s", name, where)
-	case kind == "exchange" && !c.namedExchanges[name] && !strings.HasPrefix(name, serverExchangePrefix):
-		return fmt.Sprintf("exchange %.255q is %s (rabbitmqctl omits internal exchanges, the management UI does not)", name, where)
+	if c.isUnlisted(kind, name) {
+		return fmt.Sprintf("%s %.255q is %s", kind, name, c.nowhere())
 	}
 	return fmt.Sprintf("%s %.255q is not imported", kind, name)
+}
+
+// isUnlisted reports whether the file could have an entry for an exchange or a queue, and has none.
+func (c *importer) isUnlisted(kind, name string) bool {
+	if kind == "queue" {
+		return !c.namedQueues[name]
+	}
+	return name != "" && !c.namedExchanges[name] && !strings.HasPrefix(name, serverExchangePrefix)
+}
+
+func (c *importer) nowhere() string {
+	if c.target.b != nil {
+		return "neither in the file nor in the broker"
+	}
+	return "not in the file"
 }
 
 // followReferences declares the built-in exchanges that serve as dead-letter or alternate exchanges, and reports dangling references. It

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -120,7 +121,7 @@ func TestDefinitionsBindToWhatTheBrokerHas(t *testing.T) {
 	b := declaredBroker(t, bourse.Queue{Name: "old", MaxRetries: 2}, bourse.Exchange{Name: "match", Kind: bourse.HeadersMatch},
 		bourse.Exchange{Name: "hash", Kind: bourse.ConsistentHash},
 		bourse.Exchange{Name: "amq.topic", Kind: bourse.Topic, Alternate: "match"})
-	d := importInto(t, b, `{"exchanges":[{"name":"new","type":"direct"}],"queues":[{"name":"fresh"}],"bindings":[
+	d := importInto(t, b, `{"rabbit_version":"4.2.5","exchanges":[{"name":"new","type":"direct"}],"queues":[{"name":"fresh"}],"bindings":[
 		{"source":"new","destination":"old","destination_type":"queue","routing_key":"k"},
 		{"source":"new","destination":"match","destination_type":"exchange"},
 		{"source":"match","destination":"fresh","destination_type":"queue","arguments":{"a":1}},
@@ -135,6 +136,46 @@ func TestDefinitionsBindToWhatTheBrokerHas(t *testing.T) {
 	))
 	require.Equal(t, []string{"binding hash -> fresh (not a weight)", "binding new -> nowhere"}, notesOf(t, d))
 	require.Contains(t, d.Omissions[1].Reason, `queue "nowhere" is neither in the file nor in the broker`)
+}
+
+func TestDefinitionsLoseNoRoute(t *testing.T) {
+	binding := func(source, kind, destination string) string {
+		return fmt.Sprintf(`{"source":%q,"destination_type":%q,"destination":%q}`, source, kind, destination)
+	}
+	var many []string
+	for i := range 100 {
+		many = append(many, binding(fmt.Sprint("x", i/2), "queue", "q"))
+	}
+	for bindings, want := range map[string]string{
+		binding("x", "queue", "q"):                  `bindings[0]: needs the exchange "x", which is neither in the file nor in the broker`,
+		binding("amq.topic", "exchange", "x"):       `add {"name": "x", "vhost": "/", "durable": true, "internal": true, "type": TYPE}`,
+		binding("amq.topic", "queue", "typo"):       `add {"name": "typo", "vhost": "/", "durable": true} to "queues"`,
+		strings.Join(many, ","):                     `likewise for ["x1" "x2" "x3" "x4" "x5" "x6" "x7" "x8" "x9"] and more`,
+		binding("amq.topic", "queue", "amq.gen-1"):  "",
+		binding("amq.rabbitmq.event", "queue", "q"): "",
+	} {
+		b := declaredBroker(t)
+		_, err := importHost(t.Context(), b, strings.NewReader(`{"queues":[{"name":"q"}],"bindings":[`+bindings+`]}`), "")
+		if want == "" {
+			require.NoError(t, err)
+			continue
+		}
+		require.ErrorIs(t, err, bourse.ErrInvalid)
+		require.ErrorContains(t, err, want)
+		require.Empty(t, inspect.Declarations(t, b))
+	}
+}
+
+func TestDefinitionsDelayedRetry(t *testing.T) {
+	const file = `{"queues":[{"name":"new","arguments":{"x-queue-type":"quorum"}},{"name":"old","arguments":{"x-queue-type":"quorum"}}],
+	"policies":[{"name":"p","pattern":"","definition":{"delayed-retry-type":"all","delayed-retry-min":1000,"delayed-retry-max":2500}}]}`
+	b := declaredBroker(t, bourse.Queue{Name: "old"})
+	for range 2 {
+		notes := notesOf(t, importInto(t, b, file))
+		require.Equal(t, []string{"queue old delayed-retry-type", "queues priorities", "policy p pattern"}, notes)
+	}
+	q, _ := inspect.Queue(t, b, "new")
+	require.Equal(t, []time.Duration{1e9, 2e9, 25e8, 25e8}, q.Retry.Pauses[:4])
 }
 
 func TestDefinitionsMissingDeadLetterExchange(t *testing.T) {

@@ -114,7 +114,9 @@ func (c *importer) plainQueue(t table, s *settingSources, typ string) bourse.Que
 		note = s.noteOfUnused()
 		note.Imported = true
 		note.ImportedType = typ
-		note.ImportedDigest = c.trialCopy().declaration(t, s.withoutPolicies(), typ).Digest()
+		declared := c.trialCopy().declaration(t, s.withoutPolicies(), typ)
+		declared.Arguments.NoteDelayedRetry(&note)
+		note.ImportedDigest = declared.Digest()
 		note.ConsumerTimeout = d.NotedTimeout()
 	} else {
 		q = c.withoutClientDefaults(q, d)
@@ -131,6 +133,9 @@ func (c *importer) plainQueue(t table, s *settingSources, typ string) bourse.Que
 	if c.amqp {
 		note.Policy = s.byPolicy
 		q.Note = storedNote(note)
+	}
+	if q.QuorumPriorities && c.hasStrictPriorities(name) {
+		q = amqpargs.WithStrictPriorities(q)
 	}
 	return q
 }
@@ -184,7 +189,7 @@ func (c *importer) reportQueues() {
 	}
 	if c.prioritized > 0 {
 		c.omit("queues", "", "priorities", "left out: quorum queues (%d) have 2 priority levels in RabbitMQ 4.0 to 4.2 and 32 since 4.3, "+
-			"but one here; if publishers set priorities, set Queue.QuorumPriorities", c.prioritized)
+			"but one here; if publishers set priorities, set Queue.Priorities or Queue.QuorumPriorities", c.prioritized)
 	}
 }
 

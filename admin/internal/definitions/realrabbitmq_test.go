@@ -185,7 +185,7 @@ func TestRealRabbitMQ(t *testing.T) {
 		"management.json":  n.Call("GET", "definitions", ""),
 		"shop.json":        n.Call("GET", "definitions/shop", ""),
 	}
-	b, _ := imported(t, files["rabbitmqctl.json"], "shop")
+	b, _ := imported(t, withInternalExchange(t, files["rabbitmqctl.json"]), "shop")
 	ours := probed(t, b)
 	theirs := probeRabbit(t, n, "shop", ours)
 	files["delivered.json"], _ = json.Marshal(theirs)

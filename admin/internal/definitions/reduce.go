@@ -25,7 +25,16 @@ func (c *importer) isLikeClient(name string) bool {
 	}
 	note := amqpnote.Parse(have.Note)
 	grouped := have.GroupConcurrency != 1 || have.GroupRate != bourse.Rate{} || have.GroupMaxMessages != 0
-	return note.ImportedType != "" || (note.Imported || note.Type != "") && (have.StrictLimits || have.QuorumPriorities || grouped)
+	complete := have.StrictLimits || amqpargs.HasTypePriorities(&have) || grouped
+	return note.ImportedType != "" || (note.Imported || note.Type != "") && complete
+}
+
+// hasStrictPriorities reports whether a quorum queue that is like a client's has the priorities of RabbitMQ 4.3.
+func (c *importer) hasStrictPriorities(name string) bool {
+	if have, exists := c.target.queues[name]; exists {
+		return model.IsStrictQuorum(have.Note)
+	}
+	return c.target.safeDefaults && !c.before(4, 3)
 }
 
 // adaptArguments changes the arguments that the stored queue has in another form, or lacks, so that its file still imports.
@@ -34,6 +43,10 @@ func (c *importer) adaptArguments(d amqpargs.Declaration) {
 	if have.GroupRate.Per.Milliseconds() == math.MaxInt32 && d.Arguments.Number(model.ArgGroupRatePeriod) > math.MaxInt32 {
 		d.Arguments[model.ArgGroupRatePeriod] = int64(math.MaxInt32)
 		c.omit("queue", d.Name, model.ArgGroupRatePeriod, "the queue exists with %v; update it to change that", have.GroupRate.Per)
+	}
+	if _, delays := d.Arguments.DelayedRetry(); delays && !amqpargs.IsDelayedRetry(&have.Retry) && (exists || c.target.b == nil) {
+		delete(d.Arguments, model.ArgDelayedRetryType)
+		c.omit("queue", d.Name, "delayed-retry-type", "left out: only an import that creates the queue sets Queue.Retry")
 	}
 	for _, a := range amqpargs.Known {
 		if a.Setting == nil || a.Setting.Tag == 0 || !d.Arguments.Has(a.Name) {

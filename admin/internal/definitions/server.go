@@ -100,7 +100,7 @@ func (c *importer) readForServer() *amqpdefs.VHost {
 	c.err = cmp.Or(c.err, c.checkSizes())
 	c.readHost()
 	c.readPolicies()
-	v := &amqpdefs.VHost{Name: c.vhost, DefaultQueueType: c.defaultType, Policies: c.serverPolicies()}
+	v := &amqpdefs.VHost{Name: c.vhost, DefaultQueueType: c.defaultType, TwoPriorities: c.before(4, 3), Policies: c.serverPolicies()}
 	if c.defaultType == "stream" {
 		c.omit("vhost", c.vhost, "default_queue_type", "there are no streams, so clients must name the type of each durable queue")
 	}
@@ -117,6 +117,7 @@ func (c *importer) readForServer() *amqpdefs.VHost {
 	for t := range c.inHost("bindings") {
 		c.binding(t)
 	}
+	c.refuseMissingEnds()
 	c.factorWeights()
 	c.followReferences()
 	v.Bindings = c.bindings

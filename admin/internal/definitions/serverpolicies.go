@@ -1,6 +1,7 @@
 package definitions
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
 	"math"
@@ -9,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse/admin/internal/jsonc"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/rabbitmq/amqpargs"
 	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
 	routing "github.com/boursemq/bourse/internal/route"
@@ -55,6 +57,10 @@ func (c *importer) checkPolicyKey(p *policy, key string) {
 	case key == "overflow":
 		if !amqpargs.IsOverflow(t.text(key)) {
 			t.fail(key, "drop-head, reject-publish or reject-publish-dlx")
+		}
+	case "x-"+key == model.ArgDelayedRetryType:
+		if limit.Ignores(t.text(key)) {
+			t.fail(key, retryTypes)
 		}
 	case key == "dead-letter-exchange", key == "dead-letter-routing-key", key == "alternate-exchange":
 		if routing.ValidateKey(key, t.text(key)) != nil {
@@ -113,8 +119,35 @@ func (set *policySet) Apply(typ, name string, declared amqpdefs.Arguments) (amqp
 
 // rankedSources returns the sources of a setting that count, the one with precedence first.
 func (c *importer) rankedSources(s *settingSources, typ, key string) []settingSource {
+	if a := amqpargs.Named(s.prefix + key); a.DelayedRetry {
+		return s.retrySources(a, typ)
+	}
 	if typ == "quorum" && (key == "overflow" || key == "expires" && c.before(4, 0)) {
 		return s.policyFirst(key)
 	}
 	return s.sources(key)
+}
+
+const retryTypes = "all, failed, returned or disabled"
+
+// retrySources is rankedSources for the arguments of a delayed retry. As in RabbitMQ, only quorum queues take them from a policy, and its
+// type wins over the argument. Of the minimums of a policy and an operator policy, only the higher one counts.
+func (s *settingSources) retrySources(a amqpargs.Argument, typ string) []settingSource {
+	var declared, policies []settingSource
+	if typ == "quorum" {
+		policies = s.sources(strings.TrimPrefix(a.Name, s.prefix))
+		if s.arguments.has(a.Name) {
+			policies = policies[1:]
+		}
+	}
+	value, _ := decodeHeader(s.arguments.values[a.Name])
+	s.used[a.Name] = !a.Ignores(value)
+	if s.used[a.Name] {
+		declared = []settingSource{{s.arguments, a.Name}}
+	}
+	if a.Name == model.ArgDelayedRetryMin && len(policies) > 1 {
+		byValue := func(x, y settingSource) int { return cmp.Compare(x.number(x.key, a.Min), y.number(y.key, a.Min)) }
+		policies = []settingSource{slices.MaxFunc(policies, byValue)}
+	}
+	return append(policies, declared...)
 }

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -27,6 +28,7 @@ type bourseBroker struct {
 	dir    string
 	server *amqp.Server
 	policy string
+	queues string // entries of the definitions; see keepTwoPriorities
 }
 
 func startBourse(t *testing.T) *bourseBroker {
@@ -54,9 +56,17 @@ func (b *bourseBroker) stop() {
 	require.NoError(b.t, b.Broker.Close())
 }
 
+// keepTwoPriorities lists the queues of a client in definitions from RabbitMQ 4.2.5, without creating them. As quorum queues they then get
+// the priorities of that version, where any other gets those of 4.3.
+func (b *bourseBroker) keepTwoPriorities(c *client) {
+	entries := `{"name":"` + strings.Join(queueNames, `"},{"name":"`) + `"}`
+	b.queues = strings.ReplaceAll(entries, scope, string(c.prefix))
+	b.setPolicy("", b.policy)
+}
+
 func (b *bourseBroker) setPolicy(_, text string) {
 	b.policy = text
-	file, err := amqpdefs.Parse([]byte(`{"queues":[],"policies":[`+text+`]}`), false)
+	file, err := amqpdefs.Parse([]byte(`{"rabbit_version":"4.2.5","queues":[`+b.queues+`],"policies":[`+text+`]}`), false)
 	require.NoError(b.t, err)
 	listener := amqpdefs.ListenerOf(b.server)
 	listener.Define(file.VHosts["/"], b.Broker)

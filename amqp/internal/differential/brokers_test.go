@@ -42,6 +42,7 @@ func onBourse(t *testing.T, operations sequence) (steps []*step) {
 		defer b.stop()
 		c := newClient(t, b)
 		defer c.close()
+		b.keepTwoPriorities(c)
 		books := &ledger{t: t, broker: b, prefix: string(c.prefix)}
 		run := func(o operation) *step {
 			c.begin(o)

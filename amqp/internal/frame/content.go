@@ -38,6 +38,9 @@ func AppendHeader(dst []byte, channel uint16, bodySize uint64, properties []byte
 	return append(append(binary.BigEndian.AppendUint64(dst, bodySize), properties...), End)
 }
 
+// HeaderFrameBytes returns the size of the frame that AppendHeader appends.
+func HeaderFrameBytes(properties []byte) int { return Overhead + headerBytes + len(properties) }
+
 // Property is a property of class basic.
 type Property uint8
 

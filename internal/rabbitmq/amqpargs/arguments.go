@@ -3,6 +3,7 @@ package amqpargs
 import (
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -48,6 +49,8 @@ type Argument struct {
 	Kind     Kind
 	Min, Max int64 // of a Number or Millis
 	Policy   bool  // a policy can set it, under its name without "x-"
+	// DelayedRetry marks the arguments of delayedretry.go. RabbitMQ accepts any value for them, and ignores one that is invalid.
+	DelayedRetry bool
 	// Setting is the setting that takes the value as it is. It is nil if Convert has a rule for the argument.
 	Setting *model.Setting
 }
@@ -61,6 +64,9 @@ var Known = withPlainSettings(model.QueueSettings, []Argument{
 	{Name: model.ArgDeadLetterExchange, Kind: Text, Policy: true},
 	{Name: model.ArgDeadLetterRoutingKey, Kind: Text, Policy: true},
 	{Name: model.ArgDeliveryLimit, Min: math.MinInt64, Max: math.MaxInt32, Policy: true},
+	{Name: model.ArgDelayedRetryType, Kind: Text, Policy: true, DelayedRetry: true},
+	{Name: model.ArgDelayedRetryMin, Kind: Millis, Min: 1, Max: bourse.MaxDelay.Milliseconds(), Policy: true, DelayedRetry: true},
+	{Name: model.ArgDelayedRetryMax, Kind: Millis, Min: 1, Max: bourse.MaxDelay.Milliseconds(), Policy: true, DelayedRetry: true},
 	{Name: model.ArgMaxLength, Max: math.MaxInt64, Policy: true},
 	{Name: model.ArgMaxLengthBytes, Max: math.MaxInt64, Policy: true},
 	{Name: model.ArgOverflow, Kind: Text, Policy: true},
@@ -95,6 +101,15 @@ func PolicyArguments() (names []string) {
 
 // IsNumeric reports whether a has Min and Max.
 func (a Argument) IsNumeric() bool { return a.Kind == Number || a.Kind == Millis }
+
+// Ignores reports whether the argument counts as unknown if it has that value.
+func (a Argument) Ignores(value any) bool {
+	if a.Name == model.ArgDelayedRetryType {
+		text, _ := value.(string)
+		return text != "disabled" && !slices.Contains(delayingTypes, text)
+	}
+	return a.DelayedRetry && a.check(value) != ""
+}
 
 // check returns what is wrong with a value, or "".
 func (a Argument) check(value any) string {

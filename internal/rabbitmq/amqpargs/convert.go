@@ -68,6 +68,7 @@ func (d Declaration) Check() (argument, reason string) {
 var RequeueAtTail = bourse.Backoff{Min: time.Nanosecond, AtTail: true}
 
 // Convert returns the queue that behaves as d does in RabbitMQ, without a Note. The arguments must be within the ranges of Known.
+// A quorum queue gets the two priorities of RabbitMQ 4.2; see WithStrictPriorities.
 func Convert(d Declaration) bourse.Queue {
 	args, quorum := d.Arguments, d.Type() == "quorum"
 	q := bourse.Queue{
@@ -87,7 +88,9 @@ func Convert(d Declaration) bourse.Queue {
 	q.DeleteOnCancel = d.AutoDelete && !q.Transient
 	q.AutoDelete = d.AutoDelete && q.Transient
 	q.AllowGet = q.SingleActiveConsumer && !quorum // RabbitMQ's quorum queues also refuse basic.get then
-	if quorum && q.MaxRetries == bourse.NoLimit {
+	if backoff, delays := args.DelayedRetry(); delays {
+		q.Retry = backoff
+	} else if quorum && q.MaxRetries == bourse.NoLimit {
 		q.Retry = RequeueAtTail
 	}
 	if quorum && q.Priorities == 1 {
@@ -106,6 +109,22 @@ func Convert(d Declaration) bourse.Queue {
 		}
 	}
 	return q
+}
+
+// WithStrictPriorities gives a queue with QuorumPriorities the priorities of RabbitMQ 4.3 in their place, and marks its Note. No argument
+// stands for the difference, so a redeclaration matches both.
+func WithStrictPriorities(q bourse.Queue) bourse.Queue {
+	note := amqpnote.Parse(q.Note)
+	note.StrictPriorities = true
+	q.Note = note.Within(bourse.MaxNoteBytes)
+	q.QuorumPriorities = false
+	q.Priorities = model.StrictQuorumLevels
+	return q
+}
+
+// HasTypePriorities reports whether q has the priorities of a quorum queue without x-max-priority, of either kind.
+func HasTypePriorities(q *bourse.Queue) bool {
+	return q.QuorumPriorities || q.Priorities == model.StrictQuorumLevels && model.IsStrictQuorum(q.Note)
 }
 
 // OnDisk returns q as a durable queue that ends with its last consumer if q does.

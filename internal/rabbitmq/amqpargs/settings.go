@@ -83,10 +83,10 @@ func WithPolicySettings(q, from bourse.Queue) bourse.Queue {
 			field(&q, s).Set(field(&from, s))
 		}
 	}
-	// These follow from other arguments. An operator's backoff stays.
+	// These follow from other arguments. An operator's backoff stays, unless they ask for a delayed retry.
 	q.StrictLimits = from.StrictLimits
 	q.DeadLetter.Discard = from.DeadLetter.Discard
-	if q.Retry.Min <= RequeueAtTail.Min && len(q.Retry.Pauses) == 0 && q.Retry.AtTail != from.Retry.AtTail {
+	if IsDelayedRetry(&from.Retry) || IsDelayedRetry(&q.Retry) || !HasOwnBackoff(&q) && q.Retry.AtTail != from.Retry.AtTail {
 		q.Retry = from.Retry
 	}
 	return q

@@ -75,7 +75,7 @@ func valuesFor(want, of *bourse.Queue, hasLimit bool) []Value {
 		{model.ArgMaxLength, only(of.MaxMessages > 0 || of.ZeroMessages, of.MaxMessages)},
 		{model.ArgMaxLengthBytes, only(of.MaxBytes > 0 || of.ZeroBytes, of.MaxBytes)},
 		{model.ArgOverflow, only(want.StrictLimits, overflow)},
-		{model.ArgMaxPriority, only(!of.QuorumPriorities, shown(of.Priorities-1))},
+		{model.ArgMaxPriority, only(!HasTypePriorities(of), shown(of.Priorities-1))},
 		{model.ArgSingleActiveConsumer, shown(of.SingleActiveConsumer)},
 		{model.ArgDeadLetterExchange, shownExchange(of.DeadLetter)},
 		{model.ArgDeadLetterRoutingKey, shownKey(of.DeadLetter)},

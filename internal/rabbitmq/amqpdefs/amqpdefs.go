@@ -35,6 +35,7 @@ type File struct {
 type VHost struct {
 	Name             string
 	DefaultQueueType string // classic, quorum or stream; may be empty
+	TwoPriorities    bool   // the file is from a RabbitMQ before 4.3, so the quorum queues in Queues get no strict priorities
 	Exchanges        []Exchange
 	Queues           []Queue
 	Bindings         []bourse.Binding

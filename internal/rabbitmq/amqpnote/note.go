@@ -13,8 +13,10 @@ const Delayed = "x-delayed-message"
 
 // Note is stored as JSON, so its field names must not change.
 type Note struct {
-	Type    string `json:"type,omitempty"`    // of a queue, or Delayed
-	Durable *bool  `json:"durable,omitempty"` // of a queue, as it was declared
+	Type string `json:"type,omitempty"` // of a queue, or Delayed
+	// StrictPriorities is what model.IsStrictQuorum looks for, so it must stay the second field.
+	StrictPriorities bool  `json:"strictPriorities,omitempty"`
+	Durable          *bool `json:"durable,omitempty"` // of a queue, as it was declared
 	// Digest identifies the arguments with which a client has created the queue or exchange. It is "" if no client has.
 	Digest string `json:"digest,omitempty"`
 	// Policy names the arguments that an import of definitions took from a policy. Clients do not declare them, so they are not compared.
@@ -30,7 +32,7 @@ type Note struct {
 	// ConsumerTimeout is a queue's consumer timeout in milliseconds, if it is not below the limit of Queue.AckDeadline. It applies only
 	// while AckDeadline is at that limit.
 	ConsumerTimeout int64 `json:"consumerTimeout,omitempty"`
-	// Arguments holds the arguments that have no effect, for people to read. They are never compared.
+	// Arguments holds the arguments that are never compared: those of a delayed retry, and those that have no effect.
 	Arguments map[string]any `json:"arguments,omitempty"`
 }
 
@@ -50,6 +52,15 @@ func (n Note) String() string {
 	return ""
 }
 
+// Within is like String, but leaves out Arguments if the result would have more than limit bytes.
+func (n Note) Within(limit int) string {
+	if text := n.String(); len(text) <= limit {
+		return text
+	}
+	n.Arguments = nil
+	return n.String()
+}
+
 // Parse reads a stored note. It returns an empty Note for a note that Go code has written for another purpose.
 func Parse(stored string) (n Note) {
 	if stored == "" || json.Unmarshal([]byte(stored), &n) != nil {
@@ -64,7 +75,7 @@ const (
 	maxNotedBytes     = 64 // of a name, and of a string
 )
 
-// AddArgument records an argument that has no effect. A value other than an int64, a bool or a string is recorded as null.
+// AddArgument records an argument that is never compared. A value other than an int64, a bool or a string is recorded as null.
 func (n *Note) AddArgument(name string, value any) {
 	if len(n.Arguments) == maxNotedArguments {
 		return

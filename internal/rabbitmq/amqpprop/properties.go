@@ -10,6 +10,7 @@ type Property int
 // The properties that are read outside package amqp.
 const (
 	Headers       Property = 2
+	priority      Property = 4
 	CorrelationID Property = 5
 	MessageID     Property = 8
 	Timestamp     Property = 9
@@ -36,6 +37,11 @@ const (
 
 // FromClient reports whether an AMQP client has published the message with these properties.
 func FromClient(stored []byte) bool { return len(stored) >= 3 && stored[0] == fromClient }
+
+// HasPriority reports whether an AMQP client has set the property priority. It reads only the flags.
+func HasPriority(stored []byte) bool {
+	return FromClient(stored) && binary.BigEndian.Uint16(stored[1:])&(0x8000>>priority) != 0
+}
 
 // Get returns one property. It does not validate the headers, so it may find one in properties that no consumer gets.
 func Get(stored []byte, p Property) (value []byte, found bool) {

@@ -166,7 +166,7 @@ var layout = map[string]struct {
 		"internal/logapi",
 	}},
 	"internal/model": {tests: testModules, imports: []string{
-		"engine", "internal/logapi", "internal/route", "internal/wire", "internal/invariant",
+		"engine", "internal/logapi", "internal/route", "internal/wire", "internal/invariant", "internal/rabbitmq/amqpprop",
 	}},
 	"internal/route": {tests: testModules, imports: []string{
 		"internal/rabbitmq/amqpprop",
@@ -212,7 +212,7 @@ var layout = map[string]struct {
 		"internal/rabbitmq/amqpargs", "internal/rabbitmq/amqpprop",
 		".", "internal/route", "internal/rabbitmq/amqpnote", "admin/internal/apijson", "admin/internal/jsonc", "internal/rabbitmq/amqpdefs",
 		"internal/server/users", "internal/credential",
-		"internal/model",
+		"internal/model", "internal/backend",
 		"internal/rabbitmq/pcre",
 	}},
 	"admin/internal/refgen": {tests: testModules, imports: []string{"admin/internal/prometheus", "internal/cli", "internal/model"}},
