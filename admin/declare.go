@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/admin/internal/availability"
+	"github.com/boursemq/bourse/internal/errtext"
 )
 
 // The routes that declare and delete queues, exchanges and bindings, and that list exchanges and bindings.
@@ -38,6 +39,7 @@ func (s *server) patchQueue(r *request) (any, error) {
 		return nil, err
 	}
 	if q.Note != have.Note { // Update would ignore the new note.
+		q.Note = errtext.Short(q.Note) // Nothing has checked its length.
 		differs := bourse.FieldDiff{Field: "Note", Have: have.Note, Want: q.Note}
 		err = &bourse.PreconditionError{Object: fmt.Sprintf("queue %q", q.Name), Fields: []bourse.FieldDiff{differs}}
 	} else {

@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/internal/errtext"
 )
 
 // writeJSON sends v. The text has no markup and no control character, so it is safe in a browser and in a terminal.
@@ -47,7 +48,8 @@ func controlsEscaped(b []byte) []byte {
 
 // writeError sends err with its HTTP status. For an action that ended early, it also sends what the action has done.
 func writeError(w http.ResponseWriter, err error) {
-	e := apierror.From(err)
+	e := *apierror.From(err)
+	e.Message = errtext.Short(e.Message)
 	var result *resultJSON
 	if partial, ok := errors.AsType[*actionError](err); ok {
 		result = partial.result
@@ -55,5 +57,5 @@ func writeError(w http.ResponseWriter, err error) {
 	writeJSON(w, e.Status(), struct {
 		Error  *apierror.Error `json:"error"`
 		Result *resultJSON     `json:"result,omitempty"`
-	}{e, result})
+	}{&e, result})
 }

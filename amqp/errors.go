@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
 )
 
 // code is an AMQP reply code.
@@ -47,7 +48,7 @@ type exception struct {
 }
 
 func refuse(c code, format string, args ...any) error {
-	return &exception{code: c, reason: fmt.Sprintf(format, args...)}
+	return &exception{code: c, reason: errtext.Short(fmt.Sprintf(format, args...))}
 }
 
 func (e *exception) Error() string { return codeNames[e.code] + " - " + e.reason }

@@ -39,9 +39,9 @@ type InvalidError struct {
 	Reason string // what is wrong, with the value and the limit where there is one
 }
 
-// Invalid returns an InvalidError whose reason is formatted like fmt.Sprintf.
+// Invalid returns an InvalidError whose reason is formatted like fmt.Sprintf, except that it shortens very long values.
 func Invalid(field, format string, args ...any) *InvalidError {
-	return &InvalidError{Field: field, Reason: fmt.Sprintf(format, args...)}
+	return &InvalidError{Field: field, Reason: errtext.Short(fmt.Sprintf(format, args...))}
 }
 
 func (e *InvalidError) Error() string { return errtext.Named(e.Field + ": " + e.Reason) }

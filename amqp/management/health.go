@@ -12,6 +12,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
 )
 
 // report answers a health check, which has failed if problem is not nil. fields are added to the answer.
@@ -172,7 +173,7 @@ func (r *request) checkProtocols() error {
 		active = []string{"amqp", "http"}
 	}
 	var missing []string
-	for name := range strings.SplitSeq(strings.ToLower(r.path["protocols"]), ",") {
+	for name := range strings.SplitSeq(strings.ToLower(errtext.Short(r.path["protocols"])), ",") {
 		if slices.Contains([]string{"amqp091", "amqp-0-9-1", "amqp0.9.1"}, name) {
 			name = "amqp"
 		}

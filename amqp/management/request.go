@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/errtext"
 )
 
 // request is one request with its answer. A route either answers it, or returns an error before it has written anything.
@@ -50,7 +51,7 @@ func (r *request) refuse(err error) {
 	default:
 		e = &refusal{http.StatusServiceUnavailable, "service_unavailable", r.explain(err)}
 	}
-	r.write(e.status, object{"error": e.kind, "reason": e.reason})
+	r.write(e.status, object{"error": e.kind, "reason": errtext.Short(e.reason)})
 }
 
 func (r *request) explain(err error) string {

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/boursemq/bourse/internal/errtext"
 )
 
 // console holds the context and the standard streams of a command.
@@ -101,7 +103,7 @@ func (p *Program) newCall(con console, command Command, args []string) *call {
 // exit prints err, if there is one, and returns status. It removes the prefix "bourse: ", since the line begins with the program's name.
 func (c *call) exit(status int, err error) int {
 	if err != nil {
-		_, _ = fmt.Fprintf(c.errs, "%s: %s: %s\n", c.program.Name, c.name, strings.TrimPrefix(err.Error(), "bourse: "))
+		_, _ = fmt.Fprintf(c.errs, "%s: %s: %s\n", c.program.Name, c.name, errtext.Short(strings.TrimPrefix(err.Error(), "bourse: ")))
 	}
 	return status
 }
@@ -121,7 +123,7 @@ func (c *call) run(handler func() error) int {
 	}
 	text := strings.TrimPrefix(withoutLogins(err.Error()), "bourse: ")
 	text = strings.ReplaceAll(text, "see bourse help", "see "+c.program.Name+" help")
-	c.note("%s: %s: %s", c.program.Name, c.name, c.environment.explain(text)+c.ownTokenCure(err))
+	c.note("%s: %s: %s", c.program.Name, c.name, errtext.Short(c.environment.explain(text)+c.ownTokenCure(err)))
 	if refusal, ok := errors.AsType[*apiError](err); c.status == exitCorrupt || ok && refusal.Type == "storage" {
 		return exitCorrupt
 	}

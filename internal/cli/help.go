@@ -91,7 +91,7 @@ func (p *Program) inheritedNames() string {
 
 // noSuch refuses an unknown command and lists the known ones.
 func (p *Program) noSuch(name string, errs io.Writer) int {
-	_, _ = fmt.Fprintf(errs, "%s: there is no command %q\n%s", p.Name, withoutLogins(name), p.usage())
+	_, _ = fmt.Fprintf(errs, "%s: there is no command %.255q\n%s", p.Name, withoutLogins(name), p.usage())
 	return exitError
 }
 

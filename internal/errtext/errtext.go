@@ -1,4 +1,4 @@
-// Package errtext formats the texts of bourse's errors, so that each begins with "bourse: " and has that prefix only once.
+// Package errtext formats the texts of bourse's errors, so that each is short, begins with "bourse: " and has that prefix only once.
 package errtext
 
 import (
@@ -9,8 +9,8 @@ import (
 
 const prefix = "bourse: "
 
-// Named returns text with the prefix in front, and without the prefixes of the errors that it quotes.
-func Named(text string) string { return prefix + Unnamed(text) }
+// Named returns text with the prefix in front, and without the prefixes of the errors that it quotes. It applies Short.
+func Named(text string) string { return Short(prefix + Unnamed(text)) }
 
 // Unnamed returns text without its prefix, and without the prefixes of the errors that it quotes.
 func Unnamed(text string) string {

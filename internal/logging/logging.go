@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/guard"
 )
 
@@ -90,11 +91,16 @@ func (h *handler) Enabled(_ context.Context, level slog.Level) bool {
 }
 
 // Handle implements slog.Handler. It copies strings, because the ID of a message may share memory with its body and would keep that alive.
+// It also shortens them, except for stack traces, because they may be input of any size.
 func (h *handler) Handle(_ context.Context, r slog.Record) error {
 	own := slog.NewRecord(r.Time, r.Level, r.Message, r.PC)
 	r.Attrs(func(a slog.Attr) bool {
 		if a.Value.Kind() == slog.KindString {
-			a.Value = slog.StringValue(strings.Clone(a.Value.String()))
+			text := a.Value.String()
+			if a.Key != "stack" {
+				text = errtext.Short(text)
+			}
+			a.Value = slog.StringValue(strings.Clone(text))
 		}
 		own.AddAttrs(a)
 		return true

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -49,7 +50,7 @@ type Attempt struct {
 }
 
 // ClipLongError is like ClipError, but keeps MaxErrorBytes, as the history of a job does.
-func ClipLongError(s string) string { return clipMiddle(s, MaxErrorBytes) }
+func ClipLongError(s string) string { return errtext.ClipMiddle(s, MaxErrorBytes) }
 
 // JoinFailure returns the text of an error and the stack of a panic as one string, each within its limit.
 func JoinFailure(text, stack string) string {

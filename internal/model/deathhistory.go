@@ -5,6 +5,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -131,24 +132,8 @@ func CyclesByFailures(history []Death, target string) bool {
 	return false
 }
 
-// ClipError shortens an error text to MaxNoteBytes by cutting out its middle, since Go puts the operation first and the cause last.
-func ClipError(s string) string { return clipMiddle(s, MaxNoteBytes) }
-
-func clipMiddle(s string, limit int) string {
-	if len(s) <= limit {
-		return s
-	}
-	const gap = " ... "
-	head := limit / 3
-	for head > 0 && !utf8.RuneStart(s[head]) {
-		head--
-	}
-	tail := len(s) - (limit - head - len(gap))
-	for tail < len(s) && !utf8.RuneStart(s[tail]) {
-		tail++
-	}
-	return s[:head] + gap + s[tail:]
-}
+// ClipError shortens an error text to MaxNoteBytes by cutting out its middle.
+func ClipError(s string) string { return errtext.ClipMiddle(s, MaxNoteBytes) }
 
 // ClipNote shortens a consumer's explanation to its first MaxNoteBytes. Logs replay through it, so it must not change; see ClipError.
 func ClipNote(s string) string {

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/jsonc"
 	"github.com/boursemq/bourse/internal/credential"
+	"github.com/boursemq/bourse/internal/errtext"
 )
 
 // File is a definitions file whose syntax and limits are checked. Its entries are decoded one at a time, when they are used.
@@ -53,7 +54,7 @@ const (
 )
 
 func invalid(field, format string, args ...any) error {
-	return &bourse.InvalidError{Field: field, Reason: fmt.Sprintf(format, args...)}
+	return &bourse.InvalidError{Field: field, Reason: errtext.Short(fmt.Sprintf(format, args...))}
 }
 
 // Parse reads a file, and checks its encoding, syntax and limits. The error is that of r or a *bourse.InvalidError.

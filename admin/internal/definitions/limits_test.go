@@ -102,9 +102,9 @@ func TestDefinitionsSmallFilesCannotGrow(t *testing.T) {
 		require.ErrorContains(t, err, "want at most 1000 keys")
 	})
 	t.Run("notes", func(t *testing.T) { // each note about an argument repeats the name of its binding
-		d, _, err := readMeasured(`{"queues":[{"name":"q"}],"bindings":[{"source":"amq.topic","destination":"q",` +
-			`"destination_type":"queue","routing_key":"` + strings.Repeat("k", 100_000) + `",` +
-			`"arguments":{` + numbered(`"#":0`, 1000) + `}}]}`)
+		binding := `{"source":"amq.topic","destination":"q","destination_type":"queue","routing_key":"#` + strings.Repeat(" k", 2500) +
+			`","arguments":{` + numbered(`"#":0`, 1000) + `}}`
+		d, _, err := readMeasured(`{"queues":[{"name":"q"}],"bindings":[` + numbered(binding, 5) + `]}`)
 		require.NoError(t, err)
 		size := 0
 		for _, o := range d.Omissions {
@@ -113,6 +113,7 @@ func TestDefinitionsSmallFilesCannotGrow(t *testing.T) {
 		require.Less(t, size, 17<<20)
 		listed := len(d.Omissions) - 3
 		require.Equal(t, []string{"binding settings", "binding", "queues settings"}, omitted(t, d.Omissions[listed:]))
-		require.Contains(t, d.Omissions[listed].Reason, fmt.Sprint(1000-listed, " more notes"))
+		ofArguments := listed - listed/1001 // after those of its arguments, a binding has a note of its own
+		require.Contains(t, d.Omissions[listed].Reason, fmt.Sprint(5*1000-ofArguments, " more notes"))
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/boursemq/bourse/admin/internal/jsonc"
+	"github.com/boursemq/bourse/internal/errtext"
 )
 
 // maxOmissionBytes bounds the omissions of an import, which can be many times larger than the file: each unknown key of a few bytes gets a
@@ -30,7 +31,7 @@ func (o Omission) String() string {
 	if o.Setting != "" {
 		text += ", " + o.Setting
 	}
-	return strings.Map(printable, text+": "+o.Reason)
+	return errtext.Short(strings.Map(printable, text+": "+o.Reason))
 }
 
 // omissionList collects omissions.
@@ -45,9 +46,10 @@ type omissionList struct {
 func (n *omissionList) omit(kind, name, setting, format string, args ...any) {
 	if n.limit == 0 || n.bytes < n.limit {
 		const overhead = 64 // of an Omission, in memory as in JSON
-		o := Omission{Kind: kind, Name: name, Setting: setting, Reason: fmt.Sprintf(format, args...)}
+		reason := errtext.Short(fmt.Sprintf(format, args...))
+		o := Omission{Kind: kind, Name: errtext.Short(name), Setting: errtext.Short(setting), Reason: reason}
 		n.listed = append(n.listed, o)
-		n.bytes += overhead + len(name) + len(setting) + len(o.Reason)
+		n.bytes += overhead + len(o.Name) + len(o.Setting) + len(o.Reason)
 		return
 	}
 	if setting != "" {

@@ -167,6 +167,7 @@ var layout = map[string]struct {
 	}},
 	"internal/model": {tests: testModules, imports: []string{
 		"engine", "internal/logapi", "internal/route", "internal/wire", "internal/invariant", "internal/rabbitmq/amqpprop",
+		"internal/errtext",
 	}},
 	"internal/route": {tests: testModules, imports: []string{
 		"internal/rabbitmq/amqpprop",
@@ -177,7 +178,7 @@ var layout = map[string]struct {
 	"internal/errtext":     {tests: testModules},
 	"internal/wire":        {tests: testModules},
 	"internal/invariant":   {tests: testModules},
-	"internal/logging":     {tests: testModules, imports: []string{"internal/guard"}},
+	"internal/logging":     {tests: testModules, imports: []string{"internal/guard", "internal/errtext"}},
 	"internal/cron/zones":  {tests: testModules},
 	"flow": {imports: []string{".", "engine", "internal/backend", "internal/model", "internal/errtext", "internal/clock",
 		"internal/jobs/identity"}, tests: append(testModules, "boursetest", "remote", "storage")},
@@ -195,7 +196,7 @@ var layout = map[string]struct {
 		"internal/jobhealth", "internal/jobs/identity", "internal/jobs/pool",
 	}},
 	"admin": {tests: append(testModules, "storage", "remote", "internal/topology"), imports: []string{
-		"internal/jobs/jobsearch", "internal/finished",
+		"internal/jobs/jobsearch", "internal/finished", "internal/errtext",
 		"internal/diskhealth",
 		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/rabbitmq/amqpprop", "internal/jobs/orphan",
 		"admin/internal",
@@ -209,7 +210,7 @@ var layout = map[string]struct {
 	}, tests: testModules},
 	"admin/internal/availability": {imports: []string{".", "internal/backend", "admin/internal/apierror"}},
 	"admin/internal/definitions": {tests: testModules, imports: []string{
-		"internal/rabbitmq/amqpargs", "internal/rabbitmq/amqpprop",
+		"internal/rabbitmq/amqpargs", "internal/rabbitmq/amqpprop", "internal/errtext",
 		".", "internal/route", "internal/rabbitmq/amqpnote", "admin/internal/apijson", "admin/internal/jsonc", "internal/rabbitmq/amqpdefs",
 		"internal/server/users", "internal/credential",
 		"internal/model", "internal/backend",
@@ -230,7 +231,7 @@ var layout = map[string]struct {
 	}},
 	"amqp": {below: true, imports: []string{
 		".", "amqp", "internal/clock", "internal/rabbitmq/amqpnote", "internal/credential", "internal/outbound", "internal/server/accept",
-		"internal/rabbitmq/amqpdefs", "internal/rabbitmq/amqpargs",
+		"internal/rabbitmq/amqpdefs", "internal/rabbitmq/amqpargs", "internal/errtext",
 		"engine", "internal/rabbitmq/amqpprop",
 		"internal/backend", "internal/model", // for the ack deadline of a delivery
 		"internal/route", // for the variants of a binding
@@ -238,6 +239,7 @@ var layout = map[string]struct {
 	"amqp/management": {tests: append(testModules, "storage"), imports: []string{
 		".", "amqp", "engine", "internal/server/accept", "internal/rabbitmq/amqpnote", "internal/backend", "internal/clock",
 		"internal/model", "internal/rabbitmq/pcre", "internal/server/users", "internal/server/httplimit", "internal/server/openfiles",
+		"internal/errtext",
 	}},
 
 	// What serves only tests may import any package of the repository; see forTestsOnly for who may import it.
@@ -278,7 +280,7 @@ var layout = map[string]struct {
 	"internal/bytesize":         {},
 	"internal/credential":       {imports: []string{"storage"}, tests: testModules},
 	"internal/cli": {tests: append(testModules, "durable"), imports: []string{
-		"internal/diskhealth", "internal/offline/backupfile", "internal/offsite",
+		"internal/diskhealth", "internal/offline/backupfile", "internal/offsite", "internal/errtext",
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/server/accept", "internal/server/deployment",
 		"engine", "internal/server/basicauth",
 		"internal/advice", "internal/backend", "internal/server/httplimit", "internal/server/openfiles", "internal/bytesize", cliModule,
