@@ -49,8 +49,9 @@ func (n *Node) CancelRemoval(ctx context.Context, node uint64) error {
 // Remove starts to remove a member, whether it is running or dead. It returns nil once the request is durable, and
 // ClusterStats.Members shows the progress. A running member shuts its broker down when its turn has come, see Leave.
 //
-// Errors: bourse.ErrUnsafeChange if too few running voters would be left, bourse.ErrNotFound for an unknown node, bourse.ErrNoQuorum if ctx
-// ends without a majority, bourse.ErrClosed, or a *bourse.InvalidError if the cluster has fixed members or the node has no broker.
+// Errors: bourse.ErrUnsafeChange if too few running voters would be left or the node is the only relay of a broken link, bourse.ErrNotFound
+// for an unknown node, bourse.ErrNoQuorum if ctx ends without a majority, bourse.ErrClosed, or a *bourse.InvalidError if the cluster has
+// fixed members or the node has no broker.
 func (n *Node) Remove(ctx context.Context, node uint64) error {
 	return n.unlessFailed(func() error { return n.coordinator.Remove(ctx, node) })
 }

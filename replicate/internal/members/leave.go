@@ -245,8 +245,8 @@ func (d *Departure) mayDrain() bool {
 }
 
 // AwaitRemoval keeps the replicas of a node that is being removed running until the removal is complete. It gives up when Leave does, or
-// after a minute if nobody has called Leave; the others then remove the node as if it were dead. If the node is not being removed,
-// AwaitRemoval returns at once.
+// after a minute if nobody has called Leave; the others then remove the node as if it were dead. Time as the only relay of a link does not
+// count. If the node is not being removed, AwaitRemoval returns at once.
 func (d *Departure) AwaitRemoval() {
 	if !d.draining.Load() {
 		return
@@ -258,6 +258,9 @@ func (d *Departure) AwaitRemoval() {
 		d.mu.Lock()
 		waiting := d.leaveCtx != nil
 		d.mu.Unlock()
+		if d.env.Coordinator.Statuses()[d.env.NodeID].Relays != "" {
+			began = time.Now()
+		}
 		if !waiting && (d.overdue.Load() || time.Since(began) > 12*d.env.Timing.Leaderless()) {
 			return
 		}

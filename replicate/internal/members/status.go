@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/safety"
 )
 
 // Statuses returns the status of all members.
@@ -14,6 +15,7 @@ func (c *Coordinator) Statuses() membership.Statuses {
 	now, seen := time.Now(), membership.Statuses{}
 	all := c.env.Health.Census(now)
 	defer c.countHolds(seen)
+	defer c.findRelays(seen)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	counts := all.HasMajority()
@@ -48,6 +50,20 @@ func (c *Coordinator) Statuses() membership.Statuses {
 	maps.DeleteFunc(c.downSince, former)
 	maps.DeleteFunc(c.upSince, former)
 	return seen
+}
+
+// findRelays sets Status.Relays.
+func (c *Coordinator) findRelays(seen membership.Statuses) {
+	links := safety.Links(c.env.Peers.AllLinks(c.env.NodeID, c.env.Cluster.PeerIDs()))
+	if !links.AnyBroken() {
+		return
+	}
+	stays := func(node uint64) bool { return seen[node].Up && !seen[node].Stopping }
+	names := c.env.Cluster.Names()
+	for node, s := range seen {
+		s.Relays = links.WhyNeeded(node, stays, names)
+		seen[node] = s
+	}
 }
 
 // countHolds sets Status.Holds for the members that could be removed. It does nothing while there is no such member, because counting reads

@@ -11,7 +11,7 @@
 //     voters leave, each gives up its vote before the next spare is promoted. One that is down does so before the first.
 //  4. One member at a time is promoted, demoted or removed. Each step follows from the table and the groups' actual members, so any
 //     node can continue after a crash.
-//  5. No step leaves a group with fewer running voters than a majority.
+//  5. No step leaves a group with fewer running voters than a majority, or the two ends of a broken link without a relay.
 //  6. A replica is removed only on evidence in the table, never because the table lacks it. So an outdated table does no harm.
 //  7. A Config.Name passes to an empty node only after its holder has been unreachable for a lease. A member with data replaces nobody.
 //  8. A member that has stopped in good order is waited for only briefly. It is removed, like any other, only when it stores nothing.

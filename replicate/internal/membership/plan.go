@@ -27,6 +27,8 @@ type Status struct {
 	Shutdown  Shutdown      // as it last announced it
 	Demotable bool          // the node's log store can rename a replica
 	Version   uint64        // of the table that it last announced
+
+	Relays string // why two other members would lose each other without it, or ""
 }
 
 // Statuses is the status of all members, by node.
@@ -84,9 +86,9 @@ func (t *Table) proceed(m Member, seen Statuses, unsettled bool, timeouts Timeou
 	switch s := seen[m.Node]; {
 	case m.Demoting:
 		return t.proceedDemotion(m, seen, unsettled)
-	case m.Role == Removing && !unsettled:
+	case m.Role == Removing && !unsettled && s.Relays == "":
 		return t.without(m)
-	case m.Role == Removing && (t.unsafe(m, seen) != "" || s.Up && t.pausedAndDown(seen)):
+	case m.Role == Removing && (t.whyKept(m, seen) != "" || s.Up && t.pausedAndDown(seen)):
 		m.Paused = true
 	case m.Role == Removing:
 		return t
@@ -114,7 +116,12 @@ func (t *Table) pausedAndDown(seen Statuses) bool {
 	return slices.ContainsFunc(t.Members, func(m Member) bool { return m.Paused && !seen[m.Node].Up })
 }
 
-// unsafe returns why a member cannot be removed now, or "" if it can. Removing a member that is down never costs a majority.
+// whyKept returns why a member cannot be removed now, or "" if it can.
+func (t *Table) whyKept(m Member, seen Statuses) string {
+	return cmp.Or(t.unsafe(m, seen), seen[m.Node].Relays)
+}
+
+// unsafe returns why a member cannot lose its vote now, or "" if it can. For a member that is down, that never costs a majority.
 func (t *Table) unsafe(m Member, seen Statuses) string {
 	others := t.nodes(func(o Member) bool { return o.Node != m.Node && o.Role == Voter })
 	if m.Role == Spare && !m.Demoting || !seen[m.Node].Up && len(others) > 0 {
@@ -139,7 +146,7 @@ func (t *Table) begin(seen Statuses, timeouts Timeouts) *Table {
 			continue
 		}
 		needed := m.Role == Voter && staying-1+len(ready) < t.Voters
-		if s := seen[m.Node]; !s.Up && s.Holds == 0 && (m.Leaving || t.timedOut(m, needed, seen, timeouts)) && t.unsafe(m, seen) == "" {
+		if s := seen[m.Node]; !s.Up && s.Holds == 0 && (m.Leaving || t.timedOut(m, needed, seen, timeouts)) && t.whyKept(m, seen) == "" {
 			return t.beginRemoval(m)
 		}
 	}
@@ -192,7 +199,7 @@ func (t *Table) freeVote(seen Statuses) *Table {
 		if seen[node].Demotable {
 			return t.demote(m)
 		}
-		if !m.Tentative && seen[node].Holds == 0 {
+		if !m.Tentative && seen[node].Holds == 0 && seen[node].Relays == "" {
 			return t.beginRemoval(m)
 		}
 	}
@@ -237,7 +244,7 @@ func (t *Table) Obstacle(m Member, seen Statuses) string {
 			return fmt.Sprintf("node %s catches up to take its place", t.Names(seen).Of(spares[0]))
 		}
 	}
-	return t.unsafe(m, seen)
+	return t.whyKept(m, seen)
 }
 
 // Group is the actual membership of a Raft group, by replica.

@@ -313,6 +313,8 @@ func (t *Table) Remove(node uint64, seen Statuses) (*Table, error) {
 		return nil, ErrUnknown
 	case m.Leaving && !m.Replaced && !m.Tentative:
 		return t, nil
+	case seen[node].Relays != "":
+		return nil, unsafeError(seen[node].Relays + ". Repair that link first, or add a node")
 	}
 	if m.Role != Spare && m.Role != Removing {
 		after := t.nodes(func(o Member) bool { return o.Node != node && !o.Leaving && o.Role != Spare })

@@ -12,6 +12,16 @@ import (
 // Links has what each member says about its paths to the others.
 type Links map[uint64]peers.LinkReport
 
+// AnyBroken reports whether some member uses a relay.
+func (l Links) AnyBroken() bool {
+	for _, report := range l {
+		if len(report.Relayed) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // WhyNeeded returns why two members would lose each other if a node stopped, or "". stays reports whether another member is up and is not
 // about to stop.
 func (l Links) WhyNeeded(node uint64, stays func(uint64) bool, names engine.NodeNames) string {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -202,6 +203,54 @@ func TestEndsOfABrokenLinkSwapAddresses(t *testing.T) {
 			require.Equal(t, []string{"broken_link"}, l.problems(i), in.node.Report().Problems)
 		}
 		l.take(l.all[1], "q", 5)
+	})
+}
+
+func TestTheOnlyRelayIsNotRemoved(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		l := newLinked(t, 3)
+		l.cut(1, 2)
+		passes(5 * time.Second)
+		relay := l.all[0].node
+		for _, in := range l.all {
+			err := in.broker.RemoveNode(ctxOf(t), relay.Node())
+			require.ErrorIs(t, err, bourse.ErrUnsafeChange)
+			require.ErrorContains(t, err, "can relay")
+		}
+		require.ErrorIs(t, relay.Leave(ctxOf(t)), bourse.ErrUnsafeChange)
+	})
+}
+
+// The link breaks while the node shuts its broker down, for longer than a node otherwise waits for its removal.
+func TestRemovalWaitsWhileTheNodeIsTheOnlyRelay(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		l, ctx := newLinked(t, 3), ctxOf(t)
+		relay, other := l.all[0], l.all[1]
+		l.put(other, "slow", 1)
+		started, finish := make(chan struct{}), make(chan struct{})
+		_, err := relay.broker.StartWork(ctx, "slow", func(context.Context, *bourse.Delivery) error {
+			close(started)
+			<-finish
+			return nil
+		}, bourse.WorkOptions{})
+		l.ok(err)
+		<-started
+		change := func() string {
+			members := other.node.Report().Members
+			return members[slices.IndexFunc(members, func(m engine.MemberStats) bool { return m.Node == relay.node.Node() })].Change
+		}
+		l.ok(other.broker.RemoveNode(ctx, relay.node.Node()))
+		until(t, "the broker shuts down", func() bool { return strings.Contains(change(), "shutting down") })
+		l.cut(1, 2)
+		passes(5 * time.Second)
+		close(finish)
+		passes(70 * time.Second)
+		require.Len(t, other.node.Report().Members, 3)
+		require.Contains(t, change(), "can relay")
+		l.put(other, "q", 3)
+		l.take(l.all[2], "q", 3)
+		l.Heal()
+		l.settle(l.all[1:]...)
 	})
 }
 
