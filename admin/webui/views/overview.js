@@ -40,7 +40,7 @@ export function overviewView(params, signal) {
           panel("Largest queues", queueTable(largest.queues, dead, { brief: true }), {
             actions: h("a", { href: href("queues") }, `All queues (${number(o.queues)})`),
           }),
-          panel("Resources", resources(o))),
+          panel(o.cluster ? "Resources of this node" : "Resources", resources(o))),
       ];
     },
   };
