@@ -98,7 +98,7 @@ func whyUnsupported(key string) string {
 	case has("deduplication", "cache-"):
 		return "Queue.Dedup finds duplicates by Message.ID, not by a header"
 	case has("delayed-retry"):
-		return "use Queue.Retry for retry backoff; its delays grow differently"
+		return "its value is invalid, or a policy gives it to no quorum queue; RabbitMQ ignores it too"
 	case has("alternate-exchange"):
 		return "only exchanges have one, under the name alternate-exchange"
 	case slices.Contains([]string{"message-ttl", "expires", "max-length", "max-length-bytes", "overflow", "delivery-limit"}, key),
