@@ -8,7 +8,7 @@
 //		cluster.Restart(0)
 //	}
 //
-// Kill crashes a node, and Cut isolates one until Heal.
+// Kill crashes a node, and Cut isolates one until Heal. Add and Remove scale the cluster, and Wipe empties the volume of a node.
 //
 // The nodes are real ones, with the default settings: they run in real time, talk TLS on loopback, and fsync to temporary directories. Each
 // cluster keeps its ports from New to the end of the test, so tests may run in parallel. The package does not work in a testing/synctest
@@ -34,6 +34,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/seam"
 )
 
@@ -46,11 +47,15 @@ const (
 var errKilled = errors.New("replicatetest has killed it")
 
 // Cluster is the nodes of one test, which are numbered from 0. Broker, Stop, Kill and Cut may be called from any goroutine, such as that of
-// a handler. Call Restart and Heal on the test's goroutine, since they may end the test. A misuse, such as the number of a node that does
+// a handler. Call the other methods on the test's goroutine, since they may end the test. A misuse, such as the number of a node that does
 // not exist, calls tb.Fatalf.
 type Cluster struct {
-	tb    testing.TB
-	ports *ports
+	tb      testing.TB
+	shared  replicate.Config
+	options bourse.Options
+	ports   *ports
+
+	mu    sync.Mutex // guards nodes against other goroutines than the test's, which alone changes it; leaf lock
 	nodes []*node
 }
 
@@ -60,6 +65,7 @@ type node struct {
 	options bourse.Options
 	latest  atomic.Pointer[process] // nil before the first start
 	failure atomic.Pointer[error]   // nil unless the node has failed other than by Kill
+	removed bool                    // belongs to the test's goroutine
 }
 
 // process is one start of a node.
@@ -86,24 +92,10 @@ func New(tb testing.TB, n int, opts bourse.Options) *Cluster {
 	if opts.Dir != "" || opts.Engine != nil {
 		tb.Fatalf("replicatetest: Options.Dir and Options.Engine must not be set, since each node has its own")
 	}
-	ports, err := openPorts(n)
-	if err != nil {
-		tb.Fatalf("replicatetest: %v", err)
-	}
-	tb.Cleanup(ports.close)
-
-	shared := replicate.Config{Join: ports.addresses(), Expect: n, Secret: newSecret()}
-	c := &Cluster{tb: tb, ports: ports}
-	for i, address := range shared.Join {
-		added := &node{config: shared, options: opts}
-		added.config.Name = fmt.Sprint("node-", i)
-		added.config.Listen = address
-		added.config.Dir = tb.TempDir()
-		dial := func(ctx context.Context, to string) (net.Conn, error) { return ports.dial(ctx, address, to) }
-		*seam.Of(&added.config) = seam.Seams{Listen: ports.listen, Dial: dial}
-		added.options.Logger = cmp.Or(opts.Logger, slog.Default()).With("at", added.config.Name)
-		added.config.Logger = added.options.Logger
-		c.nodes = append(c.nodes, added)
+	c := &Cluster{tb: tb, shared: replicate.Config{Expect: n, Secret: newSecret()}, options: opts, ports: new(ports)}
+	tb.Cleanup(c.ports.close)
+	for range n {
+		c.newNode()
 	}
 	tb.Cleanup(c.reportFailures)
 	tb.Cleanup(c.stopAll) // cleanups run in reverse order, so the directories and the ports outlast the nodes
@@ -114,18 +106,46 @@ func New(tb testing.TB, n int, opts bourse.Options) *Cluster {
 	return c
 }
 
+// newNode adds a node that has not started.
+func (c *Cluster) newNode() *node {
+	c.tb.Helper()
+	address, err := c.ports.open()
+	if err != nil {
+		c.tb.Fatalf("replicatetest: %v", err)
+	}
+	n := &node{config: c.shared, options: c.options}
+	n.config.Name = fmt.Sprint("node-", len(c.nodes))
+	n.config.Listen = address
+	n.config.Dir = c.tb.TempDir()
+	dial := func(ctx context.Context, to string) (net.Conn, error) { return c.ports.dial(ctx, address, to) }
+	*seam.Of(&n.config) = seam.Seams{Listen: c.ports.listen, Dial: dial}
+	n.options.Logger = cmp.Or(c.options.Logger, slog.Default()).With("at", n.config.Name)
+	n.config.Logger = n.options.Logger
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.nodes = append(c.nodes, n)
+	return n
+}
+
 // Broker returns the broker of node i. After Stop or Kill that broker is closed, and after Restart the node has a new one.
 func (c *Cluster) Broker(i int) *bourse.Broker {
 	c.tb.Helper()
 	return c.node(i).latest.Load().broker
 }
 
+func (c *Cluster) all() []*node {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.nodes
+}
+
 func (c *Cluster) node(i int) *node {
-	if i < 0 || i >= len(c.nodes) {
+	all := c.all()
+	if i < 0 || i >= len(all) {
 		c.tb.Helper()
-		c.tb.Fatalf("replicatetest: the nodes are numbered from 0 to %d, so %d is none of them", len(c.nodes)-1, i)
+		c.tb.Fatalf("replicatetest: the nodes are numbered from 0 to %d, so %d is none of them", len(all)-1, i)
 	}
-	return c.nodes[i]
+	return all[i]
 }
 
 // Stop stops node i with Broker.Close, and keeps its data. It does nothing if the node is stopped. To let handlers finish first, call
@@ -188,7 +208,7 @@ func (p *process) awaitKill() bool {
 func (c *Cluster) Cut(i int) {
 	c.tb.Helper()
 	n := c.node(i)
-	if len(c.nodes) == 1 {
+	if len(c.all()) == 1 {
 		c.tb.Fatalf("replicatetest: Cut(%d): the cluster has no other node", i)
 	}
 	if !c.ports.cuts.cut(n.config.Listen) {
@@ -208,10 +228,13 @@ func (c *Cluster) Heal(i int) {
 // Restart starts node i again, with its data and at its address. If the node is running, it is stopped first. Workers and subscriptions
 // ended with the old broker, so start them again on the new one.
 //
-// If a majority of the nodes is running then and is not cut off, Restart returns when all of those are ready. Otherwise none can become
-// ready, and it returns at once.
+// If a majority of the voters is running then and is not cut off, Restart returns when all nodes that are so are ready. Otherwise none can
+// become ready, and it returns at once.
 func (c *Cluster) Restart(i int) {
 	c.tb.Helper()
+	if c.node(i).removed {
+		c.tb.Fatalf("replicatetest: Restart(%d): the node was removed; call Add", i)
+	}
 	c.Stop(i)
 	c.start(c.nodes[i])
 	c.awaitReady()
@@ -221,6 +244,11 @@ func (c *Cluster) start(n *node) {
 	c.tb.Helper()
 	p := &process{isolated: make(chan struct{}), dead: make(chan struct{})}
 	config := n.config
+	for _, other := range c.nodes {
+		if !other.removed {
+			config.Join = append(config.Join, other.config.Listen)
+		}
+	}
 	config.OnFailure = func(err error) {
 		if !errors.Is(err, errKilled) {
 			n.failure.Store(&err)
@@ -266,8 +294,14 @@ func (c *Cluster) reportFailures() {
 // awaitReady waits until the running nodes that are not cut off are ready, unless they are no majority.
 func (c *Cluster) awaitReady() {
 	c.tb.Helper()
+	c.await(c.whyNotReady)
+}
+
+// await waits until obstacle returns "".
+func (c *Cluster) await(obstacle func() string) {
+	c.tb.Helper()
 	deadline := time.Now().Add(readyTimeout)
-	for why := c.whyNotReady(); why != ""; why = c.whyNotReady() {
+	for why := obstacle(); why != ""; why = obstacle() {
 		if time.Now().After(deadline) {
 			c.tb.Fatalf("replicatetest: the cluster is not ready after %v: %s", readyTimeout, why)
 		}
@@ -277,20 +311,47 @@ func (c *Cluster) awaitReady() {
 
 // whyNotReady returns what awaitReady waits for, or "".
 func (c *Cluster) whyNotReady() string {
-	var live []bourse.Health
-	for i, n := range c.nodes {
-		if c.ports.cuts.isCut(n.config.Listen) {
-			continue
-		}
-		if health := c.Broker(i).Health(); health.Live || health.Ready { // a node with hung handlers is ready
-			live = append(live, health)
+	live := c.live()
+	for _, p := range live {
+		if health := p.broker.Health(); !health.Ready && c.canBeReady(live) {
+			return health.WhyNotReady
 		}
 	}
-	unready := slices.IndexFunc(live, func(h bourse.Health) bool { return !h.Ready })
-	if unready < 0 || len(live) <= len(c.nodes)/2 {
-		return ""
+	return ""
+}
+
+// live returns the nodes that run and are not cut off.
+func (c *Cluster) live() (all []*process) {
+	for _, n := range c.nodes {
+		p := n.latest.Load()
+		health := p.broker.Health()
+		if (health.Live || health.Ready) && !c.ports.cuts.isCut(n.config.Listen) { // a node with hung handlers is ready
+			all = append(all, p)
+		}
 	}
-	return live[unready].WhyNotReady
+	return all
+}
+
+// canBeReady reports whether the live nodes have a majority of the voters, or are empty and can form a cluster.
+func (c *Cluster) canBeReady(live []*process) bool {
+	var newest *membership.Table
+	for _, p := range live {
+		if table := seam.Inspect(p.engine).Table; table != nil && (newest == nil || table.Version > newest.Version) {
+			newest = table
+		}
+	}
+	if newest == nil {
+		present := slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool { return n.removed })
+		return len(live) == len(present) && len(live) >= c.shared.Expect
+	}
+	voters := slices.DeleteFunc(slices.Clone(newest.Members), func(m membership.Member) bool { return m.Role == membership.Spare })
+	running := 0
+	for _, p := range live {
+		if slices.ContainsFunc(voters, func(m membership.Member) bool { return m.Node == p.engine.Node() }) {
+			running++
+		}
+	}
+	return running > len(voters)/2
 }
 
 func newSecret() string {

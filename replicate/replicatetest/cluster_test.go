@@ -58,10 +58,10 @@ func TestAllNodesStopAndRestart(t *testing.T) {
 }
 
 func TestPortOfAStoppedNodeIsKeptAndRefuses(t *testing.T) {
-	ps, err := openPorts(1)
-	require.NoError(t, err)
+	ps := new(ports)
 	defer ps.close()
-	address := ps.addresses()[0]
+	address, err := ps.open()
+	require.NoError(t, err)
 	for range 2 {
 		_, err := net.Listen("tcp", address)
 		require.Error(t, err, "another test takes the port")

@@ -65,10 +65,14 @@ func TestKilledNodeKeepsNoAckAndStaysCutOff(t *testing.T) {
 func TestCutIsSilentInBothDirections(t *testing.T) {
 	t.Parallel()
 	for cutOff := range 2 { // the node that dials, and the one that listens
-		ps, err := openPorts(2)
-		require.NoError(t, err)
+		ps := new(ports)
 		defer ps.close()
-		nodes := ps.addresses()
+		var nodes []string
+		for range 2 {
+			address, err := ps.open()
+			require.NoError(t, err)
+			nodes = append(nodes, address)
+		}
 		l, err := ps.listen("tcp", nodes[1])
 		require.NoError(t, err)
 		connect := func() (dialled, accepted net.Conn) {

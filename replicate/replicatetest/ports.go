@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -14,9 +13,11 @@ import (
 // ports are the listening sockets of a cluster. The nodes must know all addresses before they start, and keep them across restarts. A port
 // that was closed in between could be taken by another test. So the sockets stay open, and each start of a node only borrows one.
 type ports struct {
-	all       []*port // fixed after openPorts
 	accepting sync.WaitGroup
 	cuts      cuts
+
+	mu  sync.Mutex // guards all; leaf lock
+	all map[string]*port
 }
 
 // port is the socket of one node.
@@ -25,43 +26,39 @@ type port struct {
 	borrower atomic.Pointer[listener] // nil while the node is stopped
 }
 
-// openPorts listens on n ports of loopback that the system chooses.
-func openPorts(n int) (*ports, error) {
-	ps := new(ports)
-	for range n {
-		socket, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			ps.close()
-			return nil, err
-		}
-		p := &port{socket: socket}
-		ps.all = append(ps.all, p)
-		ps.accepting.Go(func() { p.accept(&ps.cuts) }) // until close, which waits for it
+// open listens on a port of loopback that the system chooses.
+func (ps *ports) open() (address string, _ error) {
+	socket, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return "", err
 	}
-	return ps, nil
+	p := &port{socket: socket}
+	ps.accepting.Go(func() { p.accept(&ps.cuts) }) // until close, which waits for it
+	address = socket.Addr().String()
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if ps.all == nil {
+		ps.all = map[string]*port{}
+	}
+	ps.all[address] = p
+	return address, nil
 }
 
 func (ps *ports) close() {
+	ps.mu.Lock()
 	for _, p := range ps.all {
 		_ = p.socket.Close()
 	}
+	ps.mu.Unlock()
 	ps.accepting.Wait()
 	ps.cuts.close()
 }
 
-func (ps *ports) addresses() (all []string) {
-	for _, p := range ps.all {
-		all = append(all, p.socket.Addr().String())
-	}
-	return all
-}
-
 // at returns the port with an address, or nil.
 func (ps *ports) at(address string) *port {
-	if i := slices.Index(ps.addresses(), address); i >= 0 {
-		return ps.all[i]
-	}
-	return nil
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return ps.all[address]
 }
 
 // isBorrowed reports whether the node with an address is running.

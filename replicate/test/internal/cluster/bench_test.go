@@ -17,9 +17,11 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/rafthost"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/replicate/replicatetest"
 )
 
 // Goal: show what three nodes reach, beside Dragonboat alone. Method: the nodes are in this process, on disk, and node 1 leads all
@@ -249,6 +251,32 @@ func BenchmarkRelay(b *testing.B) {
 	relayed := startBrokersOnDisk(b, w, body, (*cluster).shareSecret, breakFirstLink)[1]
 	relayed.name = "relayed"
 	w.measure(b, []way{direct, relayed})
+}
+
+// BenchmarkStoresNothing has a default cluster of three voters and a spare. Publisher and consumer are both on a voter that does not lead
+// the queue, or both on the spare, which is a proxy.
+func BenchmarkStoresNothing(b *testing.B) {
+	body := make([]byte, 1024)
+	_, _ = rand.Read(body) // it never fails
+	c, ctx := replicatetest.New(b, 3, bourse.Options{}), b.Context()
+	spare := c.Broker(c.Add())
+	benchMust(spare.Declare(ctx, bourse.Queue{Name: "0"}))
+	follower := func() *bourse.Broker {
+		queue, err := c.Broker(0).QueueStatsContext(ctx, "0")
+		benchMust(err)
+		if slices.Contains(queue.Nodes, inspect.Stats(inspect.OrPanic, spare).Cluster.Node) {
+			panic("the spare stores the queue")
+		}
+		if queue.Leader == inspect.Stats(inspect.OrPanic, c.Broker(0)).Cluster.Node {
+			return c.Broker(1)
+		}
+		return c.Broker(0)
+	}
+	w := scenario{"", "/s", 1, 20_000, func(s side, n int) []float64 { s.cycle(n, 0); return nil }}
+	w.measure(b, []way{
+		{"voter", func(q int) side { voter := follower(); return brokerSide(ctx, voter, voter, q, body) }, func() {}},
+		{"spare", func(q int) side { return brokerSide(ctx, spare, spare, q, body) }, func() {}},
+	})
 }
 
 // breakFirstLink keeps the first two nodes from dialing each other.
