@@ -2,10 +2,12 @@ package bootstrap
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/discovery"
 	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 )
@@ -34,14 +36,17 @@ func (w *watcher) findCluster(ctx context.Context) {
 				return
 			}
 		}
-		if err != nil {
+		normal := w.env.Timing.Forming()
+		if errors.Is(err, discovery.ErrSucceeding) {
+			normal += 2 * w.env.Timing.Lease()
+		} else if err != nil {
 			waits = fmt.Sprintf("it cannot write to its directory: %v", err)
 		}
 		if waits == "" {
 			w.env.Stopper.Sleep(w.env.Timing.RTT)
 			continue
 		}
-		if !w.raiseJoining(waits) && said == "" {
+		if !w.raiseJoining(waits, normal) && said == "" {
 			said = waits
 			w.env.Logger.Info("this node has no data, and looks for its cluster", "waits", waits)
 		}
@@ -50,8 +55,8 @@ func (w *watcher) findCluster(ctx context.Context) {
 }
 
 // raiseJoining makes a problem of what the node waits for, and returns true, unless the wait is still of a normal length.
-func (w *watcher) raiseJoining(waits string) bool {
-	if time.Since(w.began) < w.env.Timing.Forming() {
+func (w *watcher) raiseJoining(waits string, normal time.Duration) bool {
+	if time.Since(w.began) < normal {
 		return false
 	}
 	text := fmt.Sprintf("node %s at %s is in no cluster yet: %s", w.env.Cluster.Name(w.env.NodeID), w.env.Address, waits)

@@ -86,7 +86,8 @@ func (w *watcher) awaitRestoredCluster(ctx context.Context) bool {
 		if waits == "" {
 			return true
 		}
-		w.raiseJoining(waits + ". Its own data is untouched; to serve that again, start it without this Config.RestoreID")
+		w.raiseJoining(waits+". Its own data is untouched; to serve that again, start it without this Config.RestoreID",
+			w.env.Timing.Forming())
 		w.env.Stopper.Sleep(w.env.Transport.PingInterval())
 	}
 	return false

@@ -3,6 +3,7 @@ package discovery
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,6 +14,10 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/randid"
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
+
+// ErrSucceeding comes with what FormOrJoin waits for, if that is the name of a member which has stopped in good order. Every deploy without
+// volumes has this wait.
+var ErrSucceeding = errors.New("the node succeeds a member that has stopped")
 
 // FormOrJoin runs one round: it calls the other nodes and acts on their replies. It returns what the node is waiting for, or "" if the
 // round made progress. began is when the node began to look for its cluster.
@@ -159,6 +164,10 @@ func (f *Finder) requestAdmission(ctx context.Context, members []transport.Reply
 		if m, in := r.Table.Member(f.env.NodeID); in && m.Name == membership.NameOf(m.Node) {
 			return "", f.env.Tables.Install(r.Table)
 		}
+	}
+	holder, held := members[0].Table.Namesake(f.env.NodeID, f.env.Cluster.OwnNaming())
+	if waits != "" && held && holder.Shutdown != membership.NoShutdown {
+		return waits, ErrSucceeding
 	}
 	return cmp.Or(waits, "a member has the same id. Empty the directory of this node"), nil
 }
