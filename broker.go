@@ -47,7 +47,9 @@ type Broker struct {
 	given    Engine        // Options.Engine; may be nil
 	parts    backend.Parts // see setHandle
 
-	prepareStop func(context.Context) error // see direct.Parts; fixed after NewBroker
+	// See direct.Parts for these two, which are fixed after NewBroker.
+	prepareStop func(context.Context) error
+	expectStop  func(drained <-chan struct{})
 
 	closing     atomic.Bool
 	deadLetters backend.DeadLetterQueues
@@ -131,6 +133,7 @@ func openBroker(ctx context.Context, opts Options) (*Broker, error) {
 	if node := n.Replicas.Node; node != nil {
 		direct.PartsOf(node).ShareJobProblems(b.health)
 		b.prepareStop = direct.PartsOf(node).PrepareStop
+		b.expectStop = direct.PartsOf(node).ExpectStop
 		node.OnRemoval(b.Shutdown)
 	}
 	return b, nil

@@ -269,6 +269,18 @@ func (b *Broker) work(ctx context.Context, queues []pool.Weighted, h Handler, op
 	if err != nil {
 		return err
 	}
+	return b.keepRunning(ctx, w)
+}
+
+// keepRunning runs a Work that has started. After a signal, a program usually calls Shutdown only when Work has returned. A cluster would
+// count on the node until then, so it is told when ctx ends.
+func (b *Broker) keepRunning(ctx context.Context, w *pool.Work) error {
+	if b.expectStop != nil {
+		drained := make(chan struct{})
+		defer close(drained)
+		stop := context.AfterFunc(b.guard.Shield(ctx), func() { b.expectStop(drained) })
+		defer stop()
+	}
 	return b.workers.KeepRunning(ctx, w)
 }
 
@@ -280,7 +292,7 @@ func (b *Broker) startWorker(ctx context.Context, queues []pool.Weighted, h Hand
 	worker := &Worker{done: make(chan struct{})}
 	go func() { // ends as a Work does; Shutdown waits for it, and so do callers of Wait
 		defer close(worker.done)
-		worker.err = b.workers.KeepRunning(ctx, w)
+		worker.err = b.keepRunning(ctx, w)
 	}()
 	return worker, nil
 }

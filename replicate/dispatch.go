@@ -30,6 +30,7 @@ func (p peerHandler) Describe(h *peers.Hello, to uint64) {
 	h.Landmarks = n.identity.LandmarksFor(to)
 	h.Overfull = n.overfull.Queues()
 	h.Finished = n.jointStop.Finished()
+	h.MayStop = n.jointStop.MayStop()
 }
 
 func (p peerHandler) Filter(all []pb.Message) []pb.Message {

@@ -63,6 +63,7 @@ func newNode(cfg Config, at bootstrap.Location) *Node {
 	n.directHandle = direct.NewHandle(direct.Parts{
 		FastTransient: cfg.FastTransient, Link: n.proxies, Disk: n.disk, ShareJobProblems: n.health.ShareJobProblems,
 		PrepareStop: n.shutdown.Await,
+		ExpectStop:  n.jointStop.ExpectStop,
 		ShareClocks: func(m *clock.Majority) {
 			n.clocks.Attach(m)
 			n.announce()

@@ -101,6 +101,9 @@ type Parts struct {
 	// PrepareStop tells the cluster of a Shutdown, and waits while the node hands over what a majority needs. It follows HandOver, may
 	// be called again, and may be nil.
 	PrepareStop func(context.Context) error
+	// ExpectStop tells the cluster that a Shutdown may follow, since a Work waits for its last handlers. It blocks until a moment after
+	// drained is closed, and may be nil.
+	ExpectStop func(drained <-chan struct{})
 }
 
 // Handle gives its Parts to the ClusterNode that embeds it.

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/group"
 	"github.com/boursemq/bourse/replicate/internal/peers"
@@ -19,6 +20,7 @@ const jointStopTimeout = 20 * time.Second
 type JointStop struct {
 	env      JointStopEnv
 	finished atomic.Bool
+	expected atomic.Int32 // the calls of ExpectStop
 }
 
 // JointStopEnv is what a JointStop needs from its node.
@@ -39,6 +41,32 @@ func NewJointStop(env JointStopEnv) *JointStop { return &JointStop{env: env} }
 
 // Finished returns peers.Hello.Finished.
 func (s *JointStop) Finished() bool { return s.finished.Load() || s.env.Stopper.Stopped() }
+
+// MayStop returns peers.Hello.MayStop.
+func (s *JointStop) MayStop() bool { return s.expected.Load() > 0 }
+
+// ExpectStop makes MayStop true until drained is closed, and the program has had a moment to begin its shutdown. A Work that ends at once
+// is not worth the hellos.
+func (s *JointStop) ExpectStop(drained <-chan struct{}) {
+	if !s.env.Stopper.Sleep(s.env.Timing.RTT) || chans.IsClosed(drained) {
+		return
+	}
+	if s.expected.Add(1) == 1 {
+		s.env.Announce()
+	}
+	select {
+	case <-drained:
+	case <-s.env.Stopper.Done():
+	}
+	if s.env.Stopper.Sleep(2*s.env.Timing.Election()) && s.expected.Add(-1) == 0 {
+		s.env.Announce()
+	}
+}
+
+// mayStopNext reports whether a member that has not begun to stop seems about to.
+func mayStopNext(view peers.View) bool {
+	return view.Serves() && view.Hello != nil && view.Hello.MayStop && !view.Hello.Progress.Leaving
+}
 
 // Await announces that this node has nothing more to commit, and returns when the others no longer need its replicas. It returns at once if
 // each of its groups has a majority of nodes that keep running, and soon after hurried has returned true.
@@ -64,7 +92,7 @@ func (s *JointStop) Await(hurried func() bool) {
 // otherMembers is what the members that this node reaches are doing.
 type otherMembers struct {
 	running    map[uint64]bool // they have not begun to stop
-	unfinished bool            // one has begun to stop, and may have commands to commit
+	unfinished bool            // one has begun to stop or seems about to, and may have commands to commit
 }
 
 // survey reads from the hellos which members are stopping.
@@ -75,6 +103,7 @@ func (s *JointStop) survey() otherMembers {
 		case !view.Serves():
 		case view.Hello == nil || !view.Hello.Progress.Leaving:
 			others.running[node] = true
+			others.unfinished = others.unfinished || mayStopNext(view)
 		case !view.Hello.Finished && !view.Hello.Progress.Drained:
 			others.unfinished = true
 		}

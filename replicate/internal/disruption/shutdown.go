@@ -84,6 +84,7 @@ func (s *Shutdown) Await(ctx context.Context) error {
 		case ctx.Err() != nil:
 			why = ctx.Err()
 		case !settled:
+		case now.Sub(settledAt) < env.Timing.Lease() && env.Cluster.OwnShutdown() == membership.Stopped && s.othersMayStop():
 		case burden.Groups > 0 && c.Layout.Paused:
 			why = errPaused
 		case now.Sub(changedAt) >= stallLeases*env.Timing.Lease():
@@ -131,6 +132,12 @@ func (g *Guard) recordShutdowns(ctx context.Context) {
 	if _, err := g.commit(ctx, func(table *membership.Table) *membership.Table { return table.WithStopped(away) }); err == nil {
 		g.env.Tables.SetStopped(nil)
 	}
+}
+
+// othersMayStop reports whether a member that could take over seems about to stop too.
+func (s *Shutdown) othersMayStop() bool {
+	env := &s.guard.env
+	return slices.ContainsFunc(env.Cluster.Others(), func(node uint64) bool { return mayStopNext(env.Peers.View(node)) })
 }
 
 // applied returns the member table as far as the metadata group is applied here. It is nil if the members are fixed, and if the node is

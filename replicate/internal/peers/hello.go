@@ -52,6 +52,9 @@ type Hello struct {
 
 	Finished bool `json:",omitempty"` // it is stopping, and has nothing more to commit
 
+	// MayStop says that a Work of the node's program is ending, as it does between a signal and Broker.Shutdown.
+	MayStop bool `json:",omitempty"`
+
 	Refusal *Refusal `json:",omitempty"` // in an answer: why the sender exchanges no Raft messages with the receiver
 }
 
