@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/lni/dragonboat/v4/logger"
+
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 const (
@@ -33,7 +35,7 @@ func sized(usual, full int) int {
 
 // inMemory is a directory in memory that has room for all nodes. It is empty if there is none, or with -long. A node that crashes within
 // this process loses nothing either way, and dozens of nodes on one disk mostly wait for each other's syncs.
-var inMemory string
+var inMemory = testkit.MemoryDir()
 
 // dataRoots has the directory in memory of each testing.TB.
 var dataRoots sync.Map
