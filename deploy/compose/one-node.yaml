@@ -1,4 +1,4 @@
-# A single process. docs/cluster/start.md says how to start it.
+# A single process. docs/reference/serve.md says how to start it.
 name: bourse
 
 services:

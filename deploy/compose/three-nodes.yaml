@@ -1,4 +1,4 @@
-# A cluster of three nodes on one host. docs/cluster/start.md says how to start it.
+# A cluster of three nodes on one host. docs/reference/serve.md says how to start it.
 # It survives the loss of a container or a volume, but not of the host.
 name: bourse
 

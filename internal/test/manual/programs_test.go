@@ -63,6 +63,15 @@ func TestPrograms(t *testing.T) {
 	})
 }
 
+// The module replicate runs that program.
+func TestStartOfACluster(t *testing.T) {
+	const page = "docs/cluster/start.md"
+	text, source := readFile(t, page), readFile(t, "replicate/examples/start/main.go")
+	require.Contains(t, text, "```golang\n"+source+"```\n", "%s differs from its example", page)
+	require.LessOrEqual(t, strings.Count(source, "\n"), 50, "lines of the program")
+	require.LessOrEqual(t, len(strings.Fields(text)), 1500, "words of the page")
+}
+
 // requireNoTraceOfSignUp compares what a caller without the password gets before and after a sign-up whose job fails.
 func requireNoTraceOfSignUp(t *testing.T, binary, selector string) {
 	term := newTerminal(t)
