@@ -289,7 +289,7 @@ var layout = map[string]struct {
 		".", "flow", "internal/backend", "internal/clock", "internal/jobs/collect", "internal/jobs/pool",
 	}},
 	// This is a module of its own, with a browser.
-	"admin/browsertest": {tests: []string{".", "flow", "durable", "admin", "remote", "amqp", "storage", "*"}},
+	"admin/browsertest": {tests: []string{".", "engine", "flow", "durable", "admin", "remote", "amqp", "storage", "*"}},
 	// This is a module of its own, with the routers for those tests.
 	"admin/routertest": {imports: []string{".", "admin", "*"}},
 	"examples": {below: true, imports: []string{".", "flow", "admin", "remote", "amqp", "replicate"},
