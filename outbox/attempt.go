@@ -30,8 +30,9 @@ type job struct {
 	targets []model.QueueID // its queues, as far as this process knows the topology
 	route   int64           // a hash of its destination and its queues
 	notes   []note          // one for each of its queues for unique jobs; see unique.go
-	foreign bool            // a Box with another broker has inserted it
-	submit  bool            // the relay must learn whether its queues drop it as a duplicate
+	stamp   model.Stamp
+	foreign bool // a Box with another broker has inserted it
+	submit  bool // the relay must learn whether its queues drop it as a duplicate
 
 	stored  bool            // the broker has confirmed it, perhaps as a duplicate
 	addedTo []model.QueueID // the queues in which it is known to be no duplicate
@@ -56,6 +57,7 @@ type refusal struct {
 // lane, or after they are stored. PublishAtomic also never blocks at a full queue, and gives a fan-out to all of its queues or none.
 type attempt struct {
 	relay    *relay
+	broker   *backend.Identity // as it was before the first publish
 	topology *topology.Topology
 	outdated error  // why topology is only the last known one; nil: it is recent
 	jobs     []*job // each belongs to the goroutine that sends it
@@ -68,9 +70,9 @@ type attempt struct {
 
 // newAttempt decodes and routes rows, in which each lane is in order.
 func (r *relay) newAttempt(ctx context.Context, rows []*row) *attempt {
-	a := &attempt{relay: r, lanes: map[int64]*refusal{}, routes: map[int64]*refusal{}}
+	a := &attempt{relay: r, broker: r.identity(), lanes: map[int64]*refusal{}, routes: map[int64]*refusal{}}
 	ownIDs := false
-	origin := r.origin()
+	checkOrigin := a.originCheck()
 	for _, row := range rows {
 		j := &job{row: row, route: hashOf(row.destination)}
 		a.jobs = append(a.jobs, j)
@@ -86,7 +88,7 @@ func (r *relay) newAttempt(ctx context.Context, rows []*row) *attempt {
 			a.record(j, refused)
 			continue
 		}
-		a.protectForeign(j, origin)
+		checkOrigin(j)
 		ownIDs = ownIDs || hasOwnID(&j.message)
 	}
 	recent, err := r.recentTopology(ctx, ownIDs)
@@ -237,15 +239,17 @@ func firstChunk(jobs []*job) []*job {
 	return jobs
 }
 
-// publish passes the messages of jobs to a method of the broker, with a time limit.
+// publish passes the messages of jobs to a method of the broker, with their stamps and a time limit.
 func publish(ctx context.Context, jobs []*job, method func(context.Context, []bourse.Message) error) error {
 	messages := make([]bourse.Message, len(jobs))
+	stamps := make([]model.Stamp, len(jobs))
 	for i, j := range jobs {
 		messages[i] = j.message
+		stamps[i] = j.stamp
 	}
 	ctx, cancel := context.WithTimeout(ctx, publishTimeout+timeForBytes(jobs[0].size))
 	defer cancel()
-	return method(ctx, messages)
+	return method(backend.WithRowStamps(ctx, stamps), messages)
 }
 
 // open returns the jobs that are still to be published. It refuses those that an earlier refusal applies to.

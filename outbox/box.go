@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"cmp"
+	"context"
 	"database/sql"
 	"log/slog"
 	"sync/atomic"
@@ -28,6 +29,10 @@ type Options struct {
 	// Table is the name of the table of jobs, by default DefaultTable. The others have the suffixes _lease, _once and _runs. It has at most
 	// 48 lower-case letters, digits and underscores. On PostgreSQL and MySQL, a schema and a dot may precede it.
 	Table string
+	// ShareTable lets the relay give the jobs of other brokers to its own. Set it in all instances if they have separate brokers with the
+	// same queues and workers, or if a start gets a new broker, as one in memory. By default a relay holds such rows, since it cannot tell
+	// a broker that is down from one that is gone. A restored or imported broker counts as its original.
+	ShareTable bool
 	// Poll is the longest time between two looks at the table, by default DefaultPoll. An idle relay takes up to this long to notice a job
 	// of another instance. The relay looks sooner after a job of its own Box, and while rows keep coming.
 	Poll time.Duration
@@ -61,13 +66,14 @@ type Box struct {
 	log    *slog.Logger
 	timers *clock.Keeper // the system clock: the database does not stand still with a broker's test clock
 
-	pace    pace
-	old     oldTables
-	stall   stallWatch
-	running atomic.Bool // Run has begun and not returned
-	active  atomic.Bool // this instance relays
+	pace     pace
+	counters counters
+	old      oldTables
+	stall    stallWatch
+	running  atomic.Bool // Run has begun and not returned
+	active   atomic.Bool // this instance relays
 
-	knownOrigin  atomic.Pointer[[]byte]    // see origin
+	keptOrigin   atomic.Uint64             // see keepOrigin
 	pragmaFailed atomic.Pointer[time.Time] // see pragmaPause
 	lockWaiters  atomic.Int32              // the statements that have waited long for SQLite's write lock
 
@@ -97,7 +103,7 @@ func New(db *sql.DB, b *bourse.Broker, opts Options) (*Box, error) {
 		log: logging.Detach(cmp.Or(opts.Logger, parts.Log)), timers: clock.New(nil, nil),
 	}
 	box.pace.signal = make(chan struct{}, 1)
-	box.origin() // The first call may wait for the broker's disk, which no transaction should.
+	box.keepOrigin(context.Background()) // The first Identity may wait for the broker's disk, which no transaction should.
 	box.addMetrics()
 	box.watchForStall()
 	return box, nil

@@ -30,8 +30,10 @@
 //   - schema.go: the tables
 //   - row.go: a row and its encoding
 //   - origin.go: the broker that a row comes from
+//   - stamps.go: how a queue recognises a row that is relayed again
 //   - rows.go: the relay's statements on rows
 //   - statement.go: running a statement with a time limit
+//   - redolog.go: making durable what MySQL has shown
 //   - sqlitelock.go: waiting for SQLite's write lock
 //   - stale.go: rows that a replica still has
 //   - spare.go: the connection that the relay keeps
@@ -40,6 +42,7 @@
 //   - yield.go: leaving the lease to an instance that may do better
 //   - relay.go: relaying new rows, and when to look for them
 //   - undeleted.go: deleting the rows that are relayed
+//   - marks.go: keeping them until their jobs are in the bucket
 //   - held.go: retrying the rows that were refused
 //   - attempt.go: publishing one batch in order
 //   - fanout.go: publishing to queues that share no log

@@ -14,7 +14,7 @@ import (
 
 // sendSeparately publishes jobs whose queues share no log, as in a cluster, and those for which PublishAtomic would not report a duplicate.
 // Each call of the broker gets at most one job of a lane, which keeps the order. A fan-out can now reach some of its queues and not others,
-// and each retry would give those another copy. So a job is only published if its queues seem to have room. It returns false as send does.
+// and a publish can block. So a job is only published if its queues seem to have room. It returns false as send does.
 func (a *attempt) sendSeparately(ctx context.Context, jobs []*job) bool {
 	for jobs = a.open(jobs); len(jobs) > 0; jobs = a.open(jobs) {
 		var wave []*job
@@ -127,7 +127,7 @@ func (r *room) check(ctx context.Context, j *job, def *model.QueueDef) (*bourse.
 }
 
 // partialStores remembers the rows that reached only some of their queues although room expected otherwise. Their backoff doubles without
-// the usual limit, so that the number of copies grows only with the logarithm of the time.
+// the usual limit, since a queue that does not know their stamps gets a copy with each try.
 type partialStores struct {
 	mu   sync.Mutex // guards rows; leaf lock
 	rows map[string]partialStore

@@ -164,18 +164,18 @@ func (t *term) retry(m *mover, h *hold, adds int) error {
 	if err := m.stored.deleteAll(t.grace, t.Box); err != nil {
 		return err
 	}
-	rows, more, err := t.readHeld(t.grace, h.id, h.after, h.limit)
+	found, err := t.readHeld(t.grace, h.id, h.after, h.limit)
 	if err != nil {
 		t.holds.schedule(h, t.timers.Time().Add(maxRetryPause), nil) // the other holds go first
 		return err
 	}
-	if len(rows) == 0 && !more && h.after == 0 {
+	if len(found.rows) == 0 && !found.more && h.after == 0 {
 		t.holds.remove(h, adds)
 		return nil
 	}
-	a := t.newAttempt(t.grace, rows)
+	a := t.newAttempt(t.grace, found.rows)
 	err = t.move(m, a)
-	pause := h.advance(a.jobs, more)
+	pause := h.advance(a.jobs, found.more)
 	t.holds.schedule(h, t.timers.Time().Add(pause), a.routes[routeOf(h.id)])
 	return err
 }

@@ -50,12 +50,16 @@ func (b *Box) Once(ctx context.Context, d *bourse.Delivery, f func(tx *sql.Tx) e
 
 func (b *Box) tryOnce(ctx context.Context, d *bourse.Delivery, f func(tx *sql.Tx) error) error {
 	err := b.Transact(ctx, func(tx *sql.Tx) error {
-		first, err := b.Tx(tx).First(ctx, d)
+		t := b.Tx(tx)
+		first, err := t.recordDelivery(ctx, d)
 		if err != nil {
 			return err
 		}
 		if first {
 			return f(tx)
+		}
+		if b.opts.Dialect == MySQL {
+			return t.flushRedoLogAtCommit(ctx)
 		}
 		if _, inStep := stepcontext.From(ctx, d); inStep {
 			return nil // the commit keeps the decision for the later steps
@@ -74,8 +78,16 @@ var errRecorded = errors.New("the job is recorded")
 // First is Box.Once for a transaction that you have begun yourself, for example with pgx or an ORM. It records the job in the transaction,
 // and reports whether the job is new. If it is, make your changes and commit. Otherwise make none, and return nil from the handler. You may
 // then roll back, except in a durable job. One transaction may record several jobs. Where Once would wait for the relay, First returns
-// an error of bourse.RetryAfter.
+// an error of bourse.RetryAfter. On MySQL, a job that is not new takes another connection of the sql.DB for one statement.
 func (t *Tx) First(ctx context.Context, d *bourse.Delivery) (bool, error) {
+	first, err := t.recordDelivery(ctx, d)
+	if err != nil || first {
+		return first, err
+	}
+	return false, t.awaitDurableRecords(ctx)
+}
+
+func (t *Tx) recordDelivery(ctx context.Context, d *bourse.Delivery) (bool, error) {
 	if d == nil || d.ID == "" {
 		return false, errorf("%w", engine.Invalid("Delivery.ID", "is empty, so the job cannot be told from others"))
 	}

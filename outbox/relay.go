@@ -105,15 +105,17 @@ func (t *term) moveNew(m *mover) (found, more bool, err error) {
 	if err := m.stored.deleteSoon(t.grace, t.Box); err != nil {
 		return false, false, err
 	}
-	began := t.timers.Time()
-	rows, more, err := t.readNew(t.grace, rowsAfter(t.readTook), m.stored.rows)
-	t.readTook = t.since(began)
-	if len(rows) == 0 {
-		return false, more, err
+	if err := t.releaseLostFirst(); err != nil {
+		return false, false, err
 	}
-	a := t.newAttempt(t.grace, rows)
+	next, err := t.readNew(t.grace, rowsAfter(t.readTook), m.stored.rows)
+	t.readTook = next.took
+	if len(next.rows) == 0 {
+		return false, next.more, err
+	}
+	a := t.newAttempt(t.grace, next.rows)
 	t.holds.copyRefusals(a)
-	return true, more, t.move(m, a)
+	return true, next.more, t.move(m, a)
 }
 
 // A mover is what one of the two goroutines that publish rows keeps from one term to the next.
@@ -132,6 +134,7 @@ func (t *term) move(m *mover, a *attempt) error {
 	if err := t.noteUnique(a); err != nil {
 		return err
 	}
+	a.stamp(t.grace)
 	a.run(t.grace)
 	var stored []*row
 	var local *refusal
@@ -164,8 +167,9 @@ func (t *term) removeStored(m *mover, a *attempt, stored []*row) error {
 	if len(stored) == 0 {
 		return t.noteAnswers(a)
 	}
-	m.stored.add(stored)
-	if t.opts.Dialect != SQLite { // it has no replicas
+	mark := t.markAfter(a)
+	m.stored.add(stored, mark)
+	if t.opts.Dialect != SQLite && mark == nil { // SQLite has no replicas, and a marked row may have to be published again
 		m.relayed.add(stored)
 	}
 	if err := t.noteAnswers(a); err != nil {

@@ -53,10 +53,9 @@ func (r *relay) reportActive() {
 
 // reportLateUploads warns only once, since the risk may be accepted.
 func (r *relay) reportLateUploads() {
-	if !r.warnedOfUploads.Load() && r.parts.Backend.Identity().UploadsLater {
-		r.warnedOfUploads.Store(true)
-		r.log.Warn("the broker has Offsite without Wait, and the outbox deletes a row before its job is uploaded; so the loss of the "+
-			"broker's disk loses jobs of committed transactions, unless you set Offsite.Wait", "table", r.opts.Table)
+	if id := r.identity(); id.UploadsLater && !marksRows(id) && !r.warnedOfUploads.Swap(true) {
+		r.log.Warn("the broker cannot tell which jobs it has uploaded, so the loss of its disk loses jobs of committed transactions; "+
+			"upgrade or restart it, or set Offsite.Wait", "table", r.opts.Table)
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 //
 //	seq          the order of the inserts. A number can be used again: by SQLite, or after a restore or a failover
 //	id           16 bytes, so that a relay that has read an earlier row of that number does not delete this one; see origin.go
-//	hold         0, or for a held row the set of rows with which it is retried; see held.go
+//	hold         0, or for a held row the set of rows with which it is retried; see held.go. Negative for a marked row; see marks.go
 //	place        0, or for a held row its place in that set: its lane, or its seq if it has no lane
 //	lane         0, or a hash of destination and group_id. The rows of a lane are published in the order of seq
 //	own_id       NULL, or for a Message.ID that the outbox has not generated, a hash of destination and that ID; see Box.Wait
@@ -41,6 +41,7 @@ type row struct {
 	laneHold int64  // for a new row, the hold of the earlier rows of its lane; 0 if none is held
 
 	destination string
+	mark        *mark // for a row that the broker has confirmed; nil: it can be deleted
 }
 
 // The formats of the column message. Rows outlive deploys, so a format never changes.

@@ -5,6 +5,7 @@ package outbox
 
 import (
 	"database/sql"
+	"encoding/binary"
 	"encoding/hex"
 	"os"
 	"reflect"
@@ -72,6 +73,24 @@ func TestGoldenOrigins(t *testing.T) {
 		require.False(t, r.isForeign(box.origin()))
 		require.True(t, r.isForeign([]byte("any")))
 	}
+}
+
+// A relay must give a row the stamp that a relay of another release has given it, and know that one's marks.
+func TestGoldenStampAndMark(t *testing.T) {
+	stamp := stampOf([]byte("0123456789abcdef"))
+	require.Equal(t, "746dd6a356abf7abe6ca8180808040e6ca01", hex.EncodeToString(stamp.AppendTo(nil)))
+	require.Equal(t, mark{hold: -4611686018427387899, place: -4}, mark{hold: holdAt(5), place: placeOf(7)})
+}
+
+func TestRowsOfADestinationCountUpForAnHour(t *testing.T) {
+	var c counters
+	number := func(destination string, after time.Duration) uint64 {
+		return binary.BigEndian.Uint64(c.nextID(destination, time.Unix(1e9, 0).Add(after))[8:])
+	}
+	first := number("a", 0)
+	require.NotEqual(t, first+1, number("b", 0))
+	require.Equal(t, first+1, number("a", time.Minute))
+	require.NotEqual(t, first+2, number("a", time.Hour))
 }
 
 func TestAFieldOfALaterReleaseIsNotDropped(t *testing.T) {

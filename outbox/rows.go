@@ -3,6 +3,7 @@ package outbox
 import (
 	"context"
 	"database/sql"
+	"fmt"
 	"slices"
 	"strconv"
 	"time"
@@ -31,12 +32,19 @@ func rowsAfter(took time.Duration) int {
 	return rows
 }
 
-// readNew returns the oldest rows that are neither held nor in except. It keeps no cursor, because transactions commit in any order: a row
-// can appear that is older than those already relayed. more reports whether the batch is full.
+// A batch is the result of a query for rows. Their transactions are durable.
+type batch struct {
+	rows []*row
+	more bool          // it is full
+	took time.Duration // the query
+}
+
+// readNew returns the oldest rows that are neither held, marked nor in except. It keeps no cursor, because transactions commit in any
+// order: a row can appear that is older than those already relayed.
 //
 // The conditions are ranges and not equations, so that ORDER BY names columns that only the right index has. PostgreSQL could otherwise
 // walk the primary key past all held rows, or scan the table for a lane.
-func (b *Box) readNew(ctx context.Context, limit int, except []*row) (rows []*row, more bool, err error) {
+func (b *Box) readNew(ctx context.Context, limit int, except []*row) (batch, error) {
 	d, t := b.opts.Dialect, &b.tables
 	sameLane := "h.lane = o.lane AND h.hold > 0"
 	if d == Postgres {
@@ -48,35 +56,48 @@ func (b *Box) readNew(ctx context.Context, limit int, except []*row) (rows []*ro
 		others = not(b.these(except))
 		others.text = " AND " + others.text
 	}
+	if marksRows(b.identity()) { // any other broker may get a marked row again, and its query is planned better without this
+		others.text += " AND " + b.unmarked()
+	}
 	where := "o.hold <= 0" + others.text + " ORDER BY o.hold, o.place, o.seq"
 	return b.readRows(ctx, "CASE WHEN o.lane <> 0 THEN "+laneHold+" END", where, limit, others.args...)
 }
 
 // readHeld returns up to limit rows of a hold, from the first place behind after.
-func (b *Box) readHeld(ctx context.Context, hold, after int64, limit int) (rows []*row, more bool, err error) {
+func (b *Box) readHeld(ctx context.Context, hold, after int64, limit int) (batch, error) {
 	return b.readRows(ctx, "0", "o.hold = ? AND o.place > ? ORDER BY o.place, o.seq", limit, hold, after)
 }
 
-func (b *Box) readRows(ctx context.Context, laneHold, where string, limit int, args ...any) (rows []*row, more bool, err error) {
+func (b *Box) readRows(ctx context.Context, laneHold, where string, limit int, args ...any) (batch, error) {
+	d := b.opts.Dialect
 	smallBytes := batchBytes / limit // a larger message is read by a second query, once the sizes are known
-	rows, err = read(ctx, b, scanRow, "SELECT o.seq, o.id, o.hold, o.place, o.lane, o.size, o.destination, COALESCE(o.reason, ''), "+
+	statement, args := d.planned("SELECT o.seq, o.id, o.hold, o.place, o.lane, o.size, o.destination, COALESCE(o.reason, ''), "+
 		"CASE WHEN o.size <= "+strconv.Itoa(smallBytes)+" THEN o.message END, COALESCE("+laneHold+", 0) "+
-		"FROM "+b.opts.Dialect.byIndex(b.tables.rows+" o", b.tables.byHold)+" WHERE "+where+" LIMIT "+strconv.Itoa(limit), args...)
+		"FROM "+d.byIndex(b.tables.rows+" o", b.tables.byHold)+" WHERE "+where+" LIMIT "+strconv.Itoa(limit), args)
+	began := b.timers.Time()
+	found, err := onConn(ctx, b, statementTimeout, func(ctx context.Context, conn *sql.Conn) (found batch, err error) {
+		found.rows, err = query(ctx, conn, scanRow, statement, args...)
+		found.took = b.since(began)
+		if d == MySQL && len(found.rows) > 0 && found.rows[0].hold <= 0 && err == nil { // a held row has been through this
+			err = b.flushRedoLog(ctx, conn)
+		}
+		return found, err
+	})
 	if err != nil {
-		return nil, false, err
+		return batch{took: b.since(began)}, err
 	}
-	more = len(rows) == limit
+	found.more = len(found.rows) == limit
 	bytes := int64(0)
-	for i, r := range rows {
+	for i, r := range found.rows {
 		if i > 0 && bytes+r.size > batchBytes {
-			rows = rows[:i]
-			more = true
+			found.rows = found.rows[:i]
+			found.more = true
 			break
 		}
 		bytes += r.size
 	}
-	rows, err = b.readLarge(ctx, rows, int64(smallBytes), bytes)
-	return rows, more, err
+	found.rows, err = b.readLarge(ctx, found.rows, int64(smallBytes), bytes)
+	return found, err
 }
 
 func scanRow(rows *sql.Rows) (*row, error) {
@@ -148,4 +169,18 @@ func (b *Box) nextHold(ctx context.Context, after int64) (int64, error) {
 		return 0, err
 	}
 	return holds[0], err
+}
+
+// selectFirstWaiting returns the query for the first row that is not relayed yet and meets a condition. direction is ASC or DESC, by seq.
+//
+// Marked rows are many while the bucket is down, so with such a broker the query sorts the others. Otherwise it walks the primary key,
+// whatever the backlog. Adding 0 keeps a column from its index.
+func (b *Box) selectFirstWaiting(columns, where, direction string) string {
+	from, hold, seq := b.tables.rows, "hold + 0", "seq"
+	if marksRows(b.identity()) {
+		from = b.opts.Dialect.byIndex(from, b.tables.byHold)
+		hold = "hold"
+		seq = "seq + 0"
+	}
+	return fmt.Sprintf("SELECT %s FROM %s WHERE %s >= 0 AND %s ORDER BY %s %s LIMIT 1", columns, from, hold, where, seq, direction)
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/boursemq/bourse/internal/logging"
 )
 
-// stopGrace is how long a relay that stops may take to finish its batch, and again to delete its rows and release the lease. An orderly
-// stop thus duplicates no job.
+// stopGrace is how long a relay that stops may take to finish its batch, and again to delete its rows and release the lease. Its
+// successor thus has no batch to repeat.
 const stopGrace = time.Second
 
 // Run relays the rows to the broker until ctx ends, and then returns nil. Call it in every instance of the program: one relays, and the
@@ -26,12 +26,11 @@ const stopGrace = time.Second
 // another Run of b is running. Run also logs each of them except ErrClosed, since a go statement discards its result.
 //
 // A relay lets the others try if its broker is unreachable or its statements fail for Options.Lease, or if it is denied a row, finds one of
-// a later release, or lacks a route that the row's own broker may have. While it relays other rows, it does so at most once in 12 × Lease,
-// which pauses the relaying for about a second.
+// a later release or for another broker. While it relays other rows, it does so at most once in 12 × Lease, which pauses the relaying for
+// about a second.
 //
 // While a queue is full, its new rows are held without a try, unless they are much smaller. Each refused try counts in QueueStats.Rejected.
-// A fan-out waits until all its queues have room. If they share no log and another publisher takes that room, the other queues get a second
-// copy, which Once skips.
+// A fan-out waits until all its queues have room.
 func (b *Box) Run(ctx context.Context) error {
 	defer logging.Flush(b.log)
 	err := b.run(ctx)
@@ -89,6 +88,7 @@ type relay struct {
 	reports           reports
 	yielding          yielding
 	warnedOfBrokers   atomic.Bool
+	stampsUnique      atomic.Bool               // see mayStampUnique
 	renewed           atomic.Pointer[time.Time] // when the last successful renewal of the lease began
 	topologyAsked     atomic.Pointer[time.Time]
 }
@@ -101,6 +101,7 @@ func (r *relay) standBy(ctx context.Context) error {
 			return brokerError(h)
 		}
 		r.reportLateUploads() // not only at the start, since a client may not be connected yet
+		r.keepOrigin(ctx)
 		var err error
 		if checked {
 			err = r.tendLease(ctx, r.health.check(h.Ready, r.timers.Time(), r.opts.Lease))
@@ -173,10 +174,11 @@ type term struct {
 	running    sync.WaitGroup
 
 	holds       holds
-	insertsSeen uint64        // these four belong to relayNew
-	readTook    time.Duration // the last query for new rows
-	notBefore   time.Time     // the earliest time for a look at new rows
-	lookedEarly time.Time     // when an insert has last caused an early look
+	insertsSeen uint64            // these five belong to relayNew
+	searched    *backend.Identity // see releaseLostFirst
+	readTook    time.Duration     // the last query for new rows
+	notBefore   time.Time         // the earliest time for a look at new rows
+	lookedEarly time.Time         // when an insert has last caused an early look
 }
 
 func (r *relay) beginTerm(ctx context.Context) {
@@ -196,6 +198,7 @@ func (r *relay) beginTerm(ctx context.Context) {
 		var workers sync.WaitGroup
 		workers.Go(t.relayNew)
 		workers.Go(t.retryHeld)
+		workers.Go(t.tendMarks)
 		workers.Go(t.moveOldRows)
 		workers.Go(t.pruneOnce)
 		<-t.ctx.Done()

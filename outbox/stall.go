@@ -29,8 +29,8 @@ type waitingRow struct {
 	destination, reason string
 }
 
-func (b *Box) selectWaitingRow(where string) string {
-	return "SELECT seq, created, id, destination, COALESCE(reason, '') FROM " + b.tables.rows + " WHERE " + where + " LIMIT 1"
+func (b *Box) selectWaitingRow(where, direction string) string {
+	return b.selectFirstWaiting("seq, created, id, destination, COALESCE(reason, '')", where, direction)
 }
 
 func scanWaitingRow(rows *sql.Rows) (r waitingRow, err error) {
@@ -80,7 +80,7 @@ func (b *Box) lookForStall() {
 		return
 	}
 	ctx := context.Background()
-	found, err := read(ctx, b, scanWaitingRow, b.selectWaitingRow("seq > 0 ORDER BY seq"))
+	found, err := read(ctx, b, scanWaitingRow, b.selectWaitingRow("seq > 0", "ASC"))
 	pause := stallPause
 	switch {
 	case err != nil && !isDatabaseClosed(err): // nothing new is known

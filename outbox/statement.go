@@ -121,15 +121,19 @@ func read[T any](ctx context.Context, b *Box, scan func(*sql.Rows) (T, error), s
 func (b *Box) write(ctx context.Context, statement string, args ...any) (int64, error) {
 	statement, args = b.opts.Dialect.planned(statement, args)
 	return onConn(ctx, b, statementTimeout, func(ctx context.Context, conn *sql.Conn) (int64, error) {
-		if b.opts.Dialect == SQLite {
-			return b.execOnSQLite(ctx, conn, statement, args)
-		}
-		n, err := exec(ctx, conn, statement, args...)
-		if err != nil {
-			b.discard(ctx, conn)
-		}
-		return n, err
+		return b.writeOn(ctx, conn, statement, args)
 	})
+}
+
+func (b *Box) writeOn(ctx context.Context, conn *sql.Conn, statement string, args []any) (int64, error) {
+	if b.opts.Dialect == SQLite {
+		return b.execOnSQLite(ctx, conn, statement, args)
+	}
+	n, err := exec(ctx, conn, statement, args...)
+	if err != nil {
+		b.discard(ctx, conn)
+	}
+	return n, err
 }
 
 // discard closes the connection of a write that has failed. A switchover can make a server read-only without closing its connections, and

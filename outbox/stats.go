@@ -49,8 +49,8 @@ func (b *Box) queryStats(ctx context.Context, conn *sql.Conn) (s Stats, err erro
 	}
 	var created [2]sql.NullInt64
 	var reason sql.NullString
-	statement, args := b.opts.Dialect.planned("SELECT "+count("hold <= 0")+" + "+oldRows+", "+count("hold > 0")+", "+
-		"(SELECT created FROM "+b.tables.rows+" ORDER BY seq LIMIT 1), "+oldCreated+", "+
+	statement, args := b.opts.Dialect.planned("SELECT "+count("hold <= 0 AND "+b.unmarked())+" + "+oldRows+", "+count("hold > 0")+", "+
+		"("+b.selectFirstWaiting("created", "seq > 0", "ASC")+"), "+oldCreated+", "+
 		"(SELECT reason FROM "+byHold+" WHERE hold > 0 ORDER BY hold, place, seq LIMIT 1)", nil)
 	err = conn.QueryRowContext(ctx, statement, args...).Scan(&s.Rows, &s.Held, &created[0], &created[1], &reason)
 	b.old.outbox.forgetAfter(err)

@@ -112,14 +112,14 @@ func (t *Tx) Publish(ctx context.Context, m bourse.Message) error {
 
 func (t *Tx) add(ctx context.Context, m *bourse.Message) (id string, err error) {
 	b := t.box
-	rowID := newRowID()
 	if err := checkTransaction(t.tx); err != nil {
 		return "", err
 	}
-	if err := b.prepare(m, hex.EncodeToString(rowID)); err != nil {
+	if err := b.prepare(m, hex.EncodeToString(newRowID())); err != nil {
 		return "", err
 	}
-	if err := b.insert(ctx, t.tx, b.withOrigin(rowID, m), m, encode(m), b.nowMicros()); err != nil {
+	column := b.withOrigin(b.counters.nextID(destinationOf(m), b.timers.Time()), m)
+	if err := b.insert(ctx, t.tx, column, m, encode(m), b.nowMicros()); err != nil {
 		return "", err
 	}
 	b.pace.inserted()

@@ -8,19 +8,19 @@ import (
 // maxUndeleted limits the rows that the relay publishes ahead of its deletes. A crash repeats them.
 const maxUndeleted = 8 * batchRows
 
-// undeleted has the rows that the broker has confirmed, until they are deleted. The relay must not read them again meanwhile, or a DELETE
-// that fails would have them published again and again.
+// undeleted has the rows that the broker has confirmed, until they are deleted, or marked in place of that. The relay must not read them
+// again meanwhile, or a DELETE that fails would have them published again and again.
 type undeleted struct {
-	rows []*row // only with seq and id
+	rows []*row // only with seq, id and mark
 
 	deleting int           // how many of the rows, from the first, the DELETE in progress has; 0 if there is none
 	done     chan struct{} // closed when that DELETE has set err
 	err      error
 }
 
-func (u *undeleted) add(rows []*row) {
+func (u *undeleted) add(rows []*row, m *mark) {
 	for _, r := range rows {
-		u.rows = append(u.rows, &row{seq: r.seq, id: r.id})
+		u.rows = append(u.rows, &row{seq: r.seq, id: r.id, mark: m})
 	}
 }
 
@@ -32,7 +32,7 @@ func (u *undeleted) deleteAll(ctx context.Context, b *Box) error {
 	if len(u.rows) == 0 {
 		return nil
 	}
-	if err := b.deleteRows(ctx, b.these(u.rows)); err != nil {
+	if err := b.deleteOrMark(ctx, u.rows); err != nil {
 		return err
 	}
 	u.rows = nil
@@ -62,13 +62,13 @@ func (u *undeleted) deleteSoon(ctx context.Context, b *Box) error {
 }
 
 func (u *undeleted) begin(ctx context.Context, b *Box) {
-	these := b.these(u.rows)
+	rows := slices.Clone(u.rows)
 	u.deleting = len(u.rows)
 	u.done = make(chan struct{})
 	// The goroutine ends with ctx at the latest, and finish waits for it.
 	go func() {
 		defer close(u.done)
-		u.err = b.deleteRows(ctx, these)
+		u.err = b.deleteOrMark(ctx, rows)
 	}()
 }
 
@@ -79,4 +79,21 @@ func (u *undeleted) finish() error {
 	}
 	u.deleting = 0
 	return u.err
+}
+
+// deleteOrMark runs one statement for each series of rows with the same mark.
+func (b *Box) deleteOrMark(ctx context.Context, rows []*row) (err error) {
+	for len(rows) > 0 && err == nil {
+		m, n := rows[0].mark, 1
+		for n < len(rows) && rows[n].mark == m {
+			n++
+		}
+		if m == nil {
+			err = b.deleteRows(ctx, b.these(rows[:n]))
+		} else {
+			err = b.markRows(ctx, rows[:n], m)
+		}
+		rows = rows[n:]
+	}
+	return err
 }

@@ -144,6 +144,9 @@ func (t *term) noteUnique(a *attempt) error {
 		}
 		added += n
 	}
+	if err := t.forgetStored(a); err != nil {
+		return err
+	}
 	if err := t.chooseSubmitted(lastOf); err != nil || added == 2*int64(len(all)) {
 		return err
 	}
@@ -155,6 +158,21 @@ func (t *term) noteUnique(a *attempt) error {
 		return err
 	}
 	return t.skipReplaced(replacing)
+}
+
+// forgetStored undoes the notes that the rows of released marks were stored, since a restored queue may drop them.
+func (t *term) forgetStored(a *attempt) error {
+	for _, j := range a.jobs {
+		if j.reason != releasedReason {
+			continue
+		}
+		for _, n := range j.notes {
+			if err := t.updateRuns([][]byte{n.key}, "body = ?", n.body); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // insertNotes inserts notes with their markers.

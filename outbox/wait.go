@@ -15,11 +15,11 @@ const maxWaitPause = time.Second
 // broker knows nothing of the job, or only an earlier one with its ID. So b is a bourse.Waiter for ResultKind.Wait. The broker of b must be
 // the one that the active relay publishes to.
 //
-// Errors: those of Broker.Wait and of the database. bourse.ErrNotFound comes only when the table is empty, so use ctx to bound the call.
+// Errors: those of Broker.Wait and of the database. bourse.ErrNotFound comes only when all rows are relayed, so use ctx to bound the call.
 func (b *Box) Wait(ctx context.Context, queue, id string) (bourse.Status, error) {
 	for pause := minPause; ; pause = min(pause+pause/2, maxWaitPause) {
-		found, err := read(ctx, b, scanWaiting, "SELECT EXISTS (SELECT 1 FROM "+b.tables.rows+" WHERE own_id = ?), "+
-			"(SELECT MAX(seq) FROM "+b.tables.rows+") IS NOT NULL", hashOf(queue, id))
+		found, err := read(ctx, b, scanWaiting, "SELECT EXISTS (SELECT 1 FROM "+b.tables.rows+" WHERE own_id = ? AND hold + 0 >= 0), "+
+			"("+b.selectFirstWaiting("seq", "seq > 0", "DESC")+") IS NOT NULL", hashOf(queue, id))
 		if err != nil {
 			return bourse.Status{}, errorf("wait for %.255q in %.255q: %w", id, queue, err)
 		}
@@ -36,7 +36,7 @@ func (b *Box) Wait(ctx context.Context, queue, id string) (bourse.Status, error)
 	}
 }
 
-// waiting says which rows the table has: one with the job's own ID, and any at all.
+// waiting says which rows are not relayed yet: one with the job's own ID, and any at all.
 type waiting struct{ ownID, anyRow bool }
 
 func scanWaiting(rows *sql.Rows) (w waiting, err error) {

@@ -82,6 +82,12 @@ func (f *follower) Demand() logcopy.Demand {
 	return f.demand
 }
 
+func (f *follower) Wanted() uint64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.wanted
+}
+
 func (f *follower) Sync() (wanted uint64, err error) {
 	f.mu.Lock()
 	s, written := f.segment, f.written

@@ -21,6 +21,7 @@ type Backend interface {
 	Maintainer
 	Follower
 	Relayer
+	OutboxTarget
 	Leaser
 	Flows
 

@@ -9,6 +9,8 @@ var ErrOtherBroker = errors.New("bourse: another broker")
 // names of its fields must not change.
 type Identity struct {
 	ID uint64 // random; 0: unknown
+	// Origin is the ID that OutboxTarget.KeepOrigin has first stored in the data, or else ID. A server of a4fbc666 has none.
+	Origin uint64
 
 	// A copy of a directory has the ID of the original, so a single process also records its runs. Run.ID is 0 if it cannot.
 	Run     Run

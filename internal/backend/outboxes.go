@@ -2,17 +2,47 @@ package backend
 
 import (
 	"context"
-	"crypto/rand"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/boursemq/bourse/internal/model"
 )
+
+// OutboxTarget is what the relay of an outbox needs of a broker, apart from publishes.
+type OutboxTarget interface {
+	// KeepOrigin stores Identity.Origin in the data, so that each restore and import inherits it. It is idempotent.
+	KeepOrigin(ctx context.Context) error
+
+	// Uploads returns how much of the log would outlast the loss of the disk.
+	Uploads(ctx context.Context) (Uploads, error)
+}
+
+// Uploads has positions in the log of a single process, like Run.Position. Without Identity.UploadsLater the two are equal.
+type Uploads struct {
+	Run      uint64 // Identity.Run.ID
+	Written  uint64 // at least that of each publish that was confirmed before the call
+	Uploaded uint64 // a restore has all up to here; it reaches Written without further commands
+}
+
+type rowStampsKey struct{}
+
+// WithRowStamps returns a context for one call of PublishAtomic, RelayAtomic or Submit. stamps has a model.RowStamp for each message. A
+// queue stores each stamp once, whichever process sends it.
+func WithRowStamps(ctx context.Context, stamps []model.Stamp) context.Context {
+	return context.WithValue(ctx, rowStampsKey{}, stamps)
+}
+
+// RowStampsIn returns what WithRowStamps has put into ctx.
+func RowStampsIn(ctx context.Context) []model.Stamp {
+	stamps, _ := ctx.Value(rowStampsKey{}).([]model.Stamp)
+	return stamps
+}
 
 // Outboxes are the outboxes of a broker. Package outbox adds them, and package admin reads their metrics; neither imports the other.
 type Outboxes struct {
-	mu       sync.Mutex // guards the fields below; leaf lock
-	all      []Outbox
-	brokerID string
+	mu  sync.Mutex // guards all; leaf lock
+	all []Outbox
 }
 
 // Outbox is one outbox.Box.
@@ -43,14 +73,4 @@ func (o *Outboxes) All() []Outbox {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return slices.Clone(o.all)
-}
-
-// BrokerID returns a random name, which stands in for Identity.ID if the broker has no data to identify.
-func (o *Outboxes) BrokerID() string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.brokerID == "" {
-		o.brokerID = rand.Text()
-	}
-	return o.brokerID
 }

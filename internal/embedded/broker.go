@@ -126,6 +126,7 @@ func Open(ctx context.Context, e logapi.Engine, opts Options) (*Broker, error) {
 	go b.scheduler.Run(b.scheduler.take)       // likewise
 	b.unregister = b.Clock.Register(clock.Follower{CatchUp: b.catchUp, Corrected: b.keepTime})
 	b.Disk.OnFailure(func() { _ = b.stopOnce() }) // Close reports the failure
+	b.keepOriginInBucket(ctx)
 	return b, nil
 }
 

@@ -1,6 +1,7 @@
 package embedded
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -47,6 +48,12 @@ func notFoundIfGone(err error) error {
 func (b *Broker) NewGetter(lease model.ClientLease) backend.Getter { return newGetter(b, lease) }
 
 func (b *Broker) Identity() backend.Identity {
+	id := b.identityOfEngine()
+	id.Origin = cmp.Or(b.Routes.Load().VersionOf(originKey), id.ID)
+	return id
+}
+
+func (b *Broker) identityOfEngine() backend.Identity {
 	if local, ok := b.engine.Base().(*localengine.Engine); ok {
 		return local.Identity()
 	}

@@ -31,7 +31,7 @@ func (r *relayedPublish) published(p *publication, err error) { r.done.Published
 func (r *relayedPublish) Abandon(why error) { r.pub.abandon(why) }
 
 func (b *Broker) Relay(ctx context.Context, m model.Message, id model.MessageID, mayBlock bool, done backend.Outcome) backend.Abandoner {
-	r := &relayedPublish{stamp: *id.Stamp, done: done}
+	r := &relayedPublish{stamp: storedStamp(*id.Stamp), done: done}
 	r.mayBlock = mayBlock
 	p := &r.pub
 	p.broker = b
@@ -50,7 +50,9 @@ func (b *Broker) Relay(ctx context.Context, m model.Message, id model.MessageID,
 
 func (b *Broker) RelayAtomic(ctx context.Context, ms []model.Message, first model.MessageID) error {
 	ms, ids := backend.SplitGeneratedIDs(ms, first)
-	return (&transaction{broker: b, messages: ms, ids: ids}).run(ctx)
+	tx := &transaction{broker: b, messages: ms, ids: ids}
+	tx.stampRows(ctx)
+	return tx.run(ctx)
 }
 
 func (b *Broker) ReleaseSchedules(names []string) {

@@ -35,6 +35,7 @@
 //   - publish.go, publishbatch.go, transaction.go: Publish, PublishAsync, TryPublish and AwaitRoom; PublishBatch; PublishAtomic
 //   - returnedjob.go: the journal of a dead letter that AckAndPublish returns
 //   - clientpublish.go, clientlease.go: publishes of clients in other processes; their claims, and the identity of the broker
+//   - outboxes.go: the origin, the uploads and the stamps that the relay of an outbox needs
 //   - publication.go: one message on its way through backpressure and routing into the log
 //   - borrowed.go: giving the memory of a message back to a publisher that does not wait
 //   - autobatch.go: batching of many concurrent calls of Publish

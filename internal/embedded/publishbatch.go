@@ -29,12 +29,12 @@ type batchItem struct {
 }
 
 func (b *Broker) PublishBatch(ctx context.Context, ms []model.Message) []error {
-	_, errs := b.publishBatch(ctx, ms)
+	_, errs := b.publishBatch(ctx, ms, nil)
 	return errs
 }
 
 func (b *Broker) Submit(ctx context.Context, ms []model.Message) []backend.Submitted {
-	batch, errs := b.publishBatch(ctx, ms)
+	batch, errs := b.publishBatch(ctx, ms, backend.RowStampsIn(ctx))
 	all := make([]backend.Submitted, len(ms))
 	for i := range all {
 		p := &batch.items[i].pub
@@ -48,7 +48,7 @@ func (b *Broker) Submit(ctx context.Context, ms []model.Message) []backend.Submi
 	return all
 }
 
-func (b *Broker) publishBatch(ctx context.Context, ms []model.Message) (*publishBatch, []error) {
+func (b *Broker) publishBatch(ctx context.Context, ms []model.Message, rows []model.Stamp) (*publishBatch, []error) {
 	batch := &publishBatch{items: make([]batchItem, len(ms)), done: make(chan struct{})}
 	batch.left.Store(int64(len(ms)))
 	var run memoryRun
@@ -60,6 +60,9 @@ func (b *Broker) publishBatch(ctx context.Context, ms []model.Message) (*publish
 		p.owner = batch
 		p.message = ms[i]
 		p.id = ids.Next()
+		if rows != nil {
+			p.id.Stamp = new(storedStamp(rows[i]))
+		}
 		p.index = int32(i)
 		if err := p.start(ctx, &run); err != nil {
 			batch.published(p, err)

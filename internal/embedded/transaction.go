@@ -49,7 +49,9 @@ type transaction struct {
 }
 
 func (b *Broker) PublishAtomic(ctx context.Context, ms []model.Message) error {
-	return (&transaction{broker: b, messages: ms}).run(ctx)
+	tx := &transaction{broker: b, messages: ms}
+	tx.stampRows(ctx)
+	return tx.run(ctx)
 }
 
 // run publishes the messages and acks the delivery, if any, in the same commit.

@@ -43,6 +43,16 @@ func (e *Engine) Identity() backend.Identity {
 	return id
 }
 
+// Uploads implements backend.OutboxTarget.Uploads.
+func (e *Engine) Uploads() backend.Uploads {
+	id := e.Identity()
+	u := backend.Uploads{Run: id.Run.ID, Written: id.Run.Position, Uploaded: id.Run.Position}
+	if id.UploadsLater {
+		u.Written, u.Uploaded = e.offsite.Progress()
+	}
+	return u
+}
+
 // TakeWaiver reports whether the previous run has called LeaveWaiver. It removes the waiver, so that a crash leaves none behind.
 func (e *Engine) TakeWaiver() bool {
 	if e.offsite != nil { // The run is recorded already.

@@ -81,8 +81,13 @@ func (m *Machine) enqueue(ref logapi.Ref, size int, r *wire.Reader, from origin,
 
 // accept inserts a message, unless it is a duplicate. kept is how many references to its command the queue has taken.
 func (q *Queue) accept(in *incoming, from origin, out []Effect) (kept int, _ []Effect) {
-	if in.Flags&model.FlagStamp != 0 && !q.senders.Add(q.Def.ID, in.Stamp, q.now) {
-		return 0, out
+	if in.Flags&model.FlagStamp != 0 {
+		if in.Stamp.IsOfRow() && q.dedup().EndsWithMessage() && q.rules.forgetsDroppedRows() {
+			return q.acceptUniqueRow(in, from, out)
+		}
+		if !q.senders.Add(q.Def.ID, in.Stamp, q.now) {
+			return 0, out
+		}
 	}
 	if q.dedup().Enabled() {
 		var again bool
@@ -93,6 +98,23 @@ func (q *Queue) accept(in *incoming, from origin, out []Effect) (kept int, _ []E
 	}
 	q.insert(in, from)
 	return 1, out
+}
+
+// acceptUniqueRow is accept for a row of an outbox. The stamp is not recorded if the row is dropped as a duplicate. A relay that has lost
+// that answer counts on its next try, and lets the job that holds the id be skipped meanwhile.
+func (q *Queue) acceptUniqueRow(in *incoming, from origin, out []Effect) (kept int, _ []Effect) {
+	if q.senders.Has(q.Def.ID, in.Stamp) {
+		return 0, out
+	}
+	again, kept, out := q.handleDuplicate(in, out)
+	if !again {
+		q.insert(in, from)
+		kept = 1
+	}
+	if kept > 0 {
+		q.senders.Add(q.Def.ID, in.Stamp, q.now)
+	}
+	return kept, out
 }
 
 // origin says where a message comes from, which decides what may refuse it.

@@ -110,3 +110,17 @@ func TestAStampRaisesTheLayoutOfSnapshots(t *testing.T) {
 	s.publish(model.Stamp{}, false, s.ids[0])
 	require.EqualValues(t, sendersLayout, s.m.layout())
 }
+
+func TestAQueueForUniqueMessagesRecordsOnlyTheRowsThatItTakes(t *testing.T) {
+	for rules, wantResent := range map[Rules]int{RulesBaseline: 0, RulesSafeDefaults: 1} {
+		s := newStampedQueues()
+		s.m.SetRules(rules)
+		unique := model.Settings{Name: "unique", Dedup: model.Dedup{UntilDone: true, MaxIDs: 10}}
+		s.apply(AppendDeclare(nil, s.now, 0, topology.Limits{}, []model.Declaration{unique}))
+		def, _ := s.m.Topology.Queue("unique")
+		publish := func(number uint16) int { return s.publish(model.RowStamp(1, number), false, def.ID).Kept } // all with one id
+		require.Equal(t, []int{1, 0}, []int{publish(1), publish(2)})
+		s.apply(AppendPurge(nil, s.now, def.ID))
+		require.Equal(t, []int{0, wantResent, 0}, []int{publish(1), publish(2), publish(2)}, "rules %d", rules)
+	}
+}

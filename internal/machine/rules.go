@@ -87,6 +87,7 @@ const (
 	//   - A signal that repeats the last value while a saved job waits again has an answer of its own (flowrecovery.go).
 	//   - The first machine keeps the time of the last erasure (jobhistory.go).
 	//   - The publish of a handler may exceed the limits of a queue with Block (maxlength.go, transaction.go).
+	//   - A queue for unique messages does not record the stamp of an outbox's row that it drops (publish.go).
 	//   - A queue keeps the order of its deaths (deathorder.go), and all replicas know CmdNextTransfer (receipts.go).
 	RulesSafeDefaults
 
@@ -326,6 +327,9 @@ func (r Rules) letsHandlersExceed() bool { return r >= RulesSafeDefaults }
 
 // keepsDeathOrder reports whether a queue records the order in which its dying messages have died.
 func (r Rules) keepsDeathOrder() bool { return r >= RulesSafeDefaults }
+
+// forgetsDroppedRows reports whether a row of an outbox that was dropped as a duplicate is tried anew when it is resent.
+func (r Rules) forgetsDroppedRows() bool { return r >= RulesSafeDefaults }
 
 // needsLayout reports whether a snapshot must name the version, which plainLayout cannot.
 func (r Rules) needsLayout() bool { return r != RulesFirst }

@@ -23,6 +23,17 @@ const (
 	MaxStampSeq = 1 << 62
 )
 
+// rowFloor is the floor of the stamps of an outbox's rows. No client counts that far.
+const rowFloor = 1 << 48
+
+// RowStamp returns the stamp of a row of an outbox. Any relay may resend any row, so the floor never rises.
+func RowStamp(sender uint64, number uint16) Stamp {
+	return Stamp{Sender: sender, Seq: rowFloor + uint64(number), Floor: rowFloor}
+}
+
+// IsOfRow reports whether s has the floor of a RowStamp.
+func (s Stamp) IsOfRow() bool { return s.Floor == rowFloor }
+
 // Valid reports whether s can be stored.
 func (s Stamp) Valid() bool {
 	return s.Floor <= s.Seq && s.Seq-s.Floor <= MaxStampSpan && s.Seq < MaxStampSeq

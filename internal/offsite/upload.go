@@ -334,6 +334,9 @@ func (u *Uploader) storeLink(ctx context.Context, l *link, began time.Time) erro
 	s.head = l
 	s.cursor = l.End
 	s.jumps = false
+	if !l.is(incomplete) {
+		u.uploaded.Store(l.End.Next - 1)
+	}
 	u.follower.Stored(l.End)
 	u.follower.SetStalled(false)
 	u.status.noteSuccess()

@@ -45,6 +45,7 @@ type Uploader struct {
 	hurried  atomic.Bool
 	closing  atomic.Bool
 	stored   atomic.Uint64           // the number of the last link of this run; 0 until it is opened
+	uploaded atomic.Uint64           // a restore has the records up to this sequence number
 	erasure  atomic.Pointer[erasure] // the last one; nil if there was none
 	refused  atomic.Pointer[error]   // see Refusal
 	status   status
@@ -223,6 +224,9 @@ func (u *Uploader) connect(ctx context.Context) error {
 
 // Position returns the last sequence number that counts as durable.
 func (u *Uploader) Position() uint64 { return u.follower.Position() }
+
+// Progress returns the sequence numbers up to which the records are due for an upload, and up to which a restore has them.
+func (u *Uploader) Progress() (due, uploaded uint64) { return u.follower.Wanted(), u.uploaded.Load() }
 
 // Waits reports whether confirms wait for their upload.
 func (u *Uploader) Waits() bool { return u.opts.Wait }

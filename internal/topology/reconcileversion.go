@@ -16,6 +16,14 @@ func (t *Topology) findVersion(key string) (int, bool) {
 	return slices.BinarySearchFunc(t.versions, key, func(v model.Version, key string) int { return strings.Compare(v.Key, key) })
 }
 
+// VersionOf returns the number that t remembers for a key, or 0.
+func (t *Topology) VersionOf(key string) uint64 {
+	if i, ok := t.findVersion(key); ok {
+		return t.versions[i].Number
+	}
+	return 0
+}
+
 // newerThan returns the number that t remembers for the key of v if that is higher, and else 0.
 func (t *Topology) newerThan(v model.Version) uint64 {
 	if i, ok := t.findVersion(v.Key); ok && v.Number != 0 && t.versions[i].Number > v.Number {

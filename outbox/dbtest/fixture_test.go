@@ -5,10 +5,12 @@ package dbtest_test
 
 import (
 	"context"
+	"crypto/rand"
 	"database/sql"
 	"database/sql/driver"
 	"fmt"
 	"log/slog"
+	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -112,12 +114,21 @@ func openBroker(t *testing.T, opts bourse.Options, ds ...bourse.Declaration) *bo
 // clientOf returns a client of package remote, connected in memory.
 func clientOf(t *testing.T, b *bourse.Broker) *bourse.Broker { return clientWith(t, b, nil) }
 
+// clientWith returns a client with a name of its own.
 func clientWith(t *testing.T, b *bourse.Broker, permissions func(remote.Access) bool) *bourse.Broker {
+	pipes := remotetest.NewPipes()
+	serve(t, b, pipes, permissions)
+	return dial(t, pipes.Dial)
+}
+
+func serve(t *testing.T, b *bourse.Broker, on net.Listener, permissions func(remote.Access) bool) {
 	server, err := remote.NewServer(b, remote.ServerOptions{Secret: remotetest.Secret, Authorize: permissions})
 	require.NoError(t, err)
-	pipes := remotetest.NewPipes()
-	go func() { _ = server.Serve(pipes) }() // ends when b closes
-	client, err := remote.Dial(t.Context(), "pipes:1", remote.Options{Token: remotetest.Token(t, "test"), Dialer: pipes.Dial})
+	go func() { _ = server.Serve(on) }() // ends when b closes
+}
+
+func dial(t *testing.T, dialer func(context.Context, string, string) (net.Conn, error)) *bourse.Broker {
+	client, err := remote.Dial(t.Context(), "pipes:1", remote.Options{Token: remotetest.Token(t, rand.Text()), Dialer: dialer})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = client.Close() })
 	return client
@@ -272,6 +283,14 @@ func (in *instance) take(queue string, n int) (bodies []string) {
 
 func (in *instance) enqueued(queue string) int {
 	return int(brokertest.Stats(in.t, in.b, queue).Enqueued)
+}
+
+// changeStamps makes the broker take the rows for others, as it does if their relay has sent no stamps, or if it has forgotten those.
+func (in *instance) changeStamps() {
+	in.t.Helper()
+	for _, id := range in.column("SELECT id FROM bourse_outbox") {
+		in.exec("UPDATE bourse_outbox SET id = ? WHERE id = ?", []byte(id[:8]+rand.Text()[:8]), []byte(id))
+	}
 }
 
 type logLines struct {

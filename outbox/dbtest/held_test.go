@@ -168,8 +168,7 @@ func TestGroupsStayInOrderAtAFullQueue(t *testing.T) {
 func TestOrderAfterAnUnknownOutcome(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, in *instance) {
 		disk := brokertest.NewSlowDisk()
-		q := bourse.Queue{Name: "q", Dedup: bourse.Dedup{Window: time.Hour}}
-		in = in.with(openBroker(t, bourse.Options{Engine: brokertest.OnFS(t, disk)}, q), outbox.Options{})
+		in = in.with(openBroker(t, bourse.Options{Engine: brokertest.OnFS(t, disk)}, bourse.Queue{Name: "q"}), outbox.Options{})
 		ms, want := numbered(4, "q", "g")
 		disk.Hang()
 		in.commit(ms[:2]...)
@@ -212,7 +211,8 @@ func TestAPartialFanOutBacksOffWithoutLimit(t *testing.T) {
 		in.commit(bourse.Message{Exchange: "x", Body: make([]byte, 100)})
 		in.run()
 		time.Sleep(time.Minute)
-		require.Equal(t, 6, in.enqueued("q"))
+		require.EqualValues(t, 6, brokertest.Stats(t, in.b, "small").Rejected)
+		require.Equal(t, 1, in.enqueued("q"))
 	})
 }
 

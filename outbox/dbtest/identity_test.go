@@ -242,6 +242,7 @@ func isRelayedTwice(p *probe) {
 	d := p.get(p.queue)
 	p.ok(stop())
 	p.tap.off()
+	p.changeStamps()
 	p.observe(d)
 	ack(p, d)
 	p.relay()

@@ -150,10 +150,11 @@ func TestARelayPublishesNothingAfterItsLease(t *testing.T) {
 
 func TestOneRelayIsActiveAndHandsOver(t *testing.T) {
 	onEach(t, func(t *testing.T, in *instance) {
-		first := in.with(in.b, outbox.Options{Lease: time.Hour})
+		first := in.with(in.b, outbox.Options{Lease: time.Hour, ShareTable: true})
 		stop := first.lead()
 		require.ErrorIs(t, first.box.Run(t.Context()), bourse.ErrInUse)
-		second := in.with(openBroker(t, bourse.Options{}, bourse.Queue{Name: "q"}), outbox.Options{Lease: 500 * time.Millisecond})
+		other := openBroker(t, bourse.Options{}, bourse.Queue{Name: "q"})
+		second := in.with(other, outbox.Options{Lease: 500 * time.Millisecond, ShareTable: true})
 		second.run()
 		second.commit(job("q", "", "a"))
 		in.settled(0)
@@ -213,7 +214,7 @@ func TestARelayWithoutItsBrokerHandsOver(t *testing.T) {
 		time.Sleep(2 * outbox.DefaultLease)
 		require.True(t, cut.stats().Active, "nobody else wants the lease")
 		require.Zero(t, cut.stats().Held)
-		in.run()
+		in.with(in.b, outbox.Options{ShareTable: true}).run()
 		require.Equal(t, []string{"a"}, in.take("q", 1))
 		time.Sleep(2 * outbox.DefaultLease)
 		require.False(t, cut.stats().Active)
@@ -225,7 +226,8 @@ func TestRunEndsWithItsBrokerOrDatabase(t *testing.T) {
 		disk := brokertest.NewSlowDisk()
 		failing := in.with(openBroker(t, bourse.Options{Engine: brokertest.OnFS(t, disk)}, bourse.Queue{Name: "q"}), outbox.Options{})
 		disk.Hang()
-		in.commit(job("q", "", "a"))
+		failing.commit(job("q", "", "a"))
+		in = in.with(in.b, outbox.Options{ShareTable: true})
 		time.AfterFunc(time.Second, func() { disk.Resume(errPlanned) })
 		require.ErrorIs(t, failing.box.Run(t.Context()), bourse.ErrStorage)
 		require.Equal(t, 1, failing.log.count("does not run"))

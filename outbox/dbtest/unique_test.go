@@ -35,7 +35,7 @@ func (in *instance) relayed(ms ...bourse.Message) {
 	in.settled(0)
 }
 
-// leftBehind publishes m and leaves its row in the table, like a relay that dies. It returns the delivery, which is acked.
+// leftBehind publishes m and leaves its row in the table, like a relay that dies and sends no stamps. It returns the delivery, acked.
 func (in *instance) leftBehind(m bourse.Message) *bourse.Delivery {
 	in.tap.on(deletes, func() error { return errPlanned })
 	defer in.tap.off()
@@ -43,6 +43,7 @@ func (in *instance) leftBehind(m bourse.Message) *bourse.Delivery {
 	in.commit(m)
 	d := in.next("unique")
 	require.NoError(in.t, stop())
+	in.changeStamps()
 	return d
 }
 
@@ -284,7 +285,7 @@ func TestAJobDoesNotStandInForARowThatHasMetItself(t *testing.T) {
 		in.exec("INSERT INTO bourse_outbox (" + columns + ") SELECT " + columns + " FROM kept") // as if the relay had died
 		in.with(in.b, outbox.Options{}).run()
 		in.settled(0)
-		require.EqualValues(t, 1, brokertest.Stats(t, in.b, "unique").Duplicates)
+		require.Equal(t, 2, in.enqueued("unique"))
 		require.False(t, in.applies(one))
 		require.Equal(t, []string{"2"}, in.runs())
 	})

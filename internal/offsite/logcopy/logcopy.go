@@ -87,7 +87,9 @@ type Follower interface {
 	// Changed gets a signal when Demand has risen.
 	Changed() <-chan struct{}
 	Demand() Demand
-	// Sync fsyncs all that has been written, and resets Demand. It returns the sequence number of the last record that has raised it.
+	// Wanted returns the sequence number of the last record that has raised Demand.
+	Wanted() uint64
+	// Sync fsyncs all that has been written, and resets Demand. It returns what Wanted did at its beginning.
 	Sync() (wanted uint64, err error)
 	// Read appends the fsynced records after from to dst, and verifies them. It stops after the record with which it has at least most
 	// bytes. It returns storage.ErrGone if a segment has been freed.

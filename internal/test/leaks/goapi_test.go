@@ -261,10 +261,10 @@ var goWithoutContent = map[string]string{
 	"flow.":    `Add Cancel Retry Skip`,
 	"durable.": `AwaitAny Continue Sleep Version`,
 	"call.": `ackAndPublish attachExtending awaitQueue awaitRoom awaitStepRoom awaitSteps cancel cancelFlow cancelRemoval catchUp change
-		claim close compact controlGroup controlSchedule delete disconnect eraseHistory extend findInbox groupStats locate mark
+		claim close compact controlGroup controlSchedule delete disconnect eraseHistory extend findInbox groupStats keepOrigin locate mark
 		needLargeValues needSafeDefaults offerSteps pause pauseMoves peers planRevival probe publishAtomic purge rebalance
 		releaseSchedules removeNode renewToken reportProblems reschedule resize resolve retryFlow revive saveProgress seen setVoters
-		settle skipStep standAside stop sync watchDrain`,
+		settle skipStep standAside stop sync uploads watchDrain`,
 	"frame.": `Hello Ping Publish Call Cancel Command Bye HandlerPublish HandlerCall Welcome Pong Confirms Answer Event State Settings
 		Ended End Extended`,
 }

@@ -27,7 +27,7 @@ const lease = 300 * time.Millisecond
 var (
 	// The queues have no backoff, with which a job that was in two kills in a row would wait for half a minute, and then for minutes.
 	queues = []bourse.Queue{
-		{Name: "jobs", MaxRetries: bourse.NoLimit}, // without Dedup, so that only Once stops a duplicate
+		{Name: "jobs", MaxRetries: bourse.NoLimit}, // without Dedup, so that only stamps and Once stop a duplicate
 		{Name: "unique", MaxRetries: bourse.NoLimit, Dedup: bourse.Dedup{Window: 24 * time.Hour}},
 	}
 
@@ -102,7 +102,9 @@ func (a *application) start(ctx context.Context) error {
 	if err := a.broker.Declare(ctx, queues[0], queues[1]); err != nil {
 		return err
 	}
-	a.box, err = outbox.New(a.db, a.broker, outbox.Options{Dialect: a.Dialect, Poll: 20 * time.Millisecond, Lease: lease, Logger: log})
+	a.box, err = outbox.New(a.db, a.broker, outbox.Options{
+		Dialect: a.Dialect, ShareTable: a.Setup == unconnected, Poll: 20 * time.Millisecond, Lease: lease, Logger: log,
+	})
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,6 @@
 // Package killtest has the test of package outbox under kill -9. `.ci/check integrations/outbox` runs it in full size on all databases.
 //
-// Goal: each committed job arrives, no other job does, Once applies each once, and the jobs of a group keep their order.
+// Goal: each committed job is stored once, no other job is, Once applies each once, and the jobs of a group keep their order.
 //
 // Method: the test binary starts itself three times as an application. The test gives these instances transactions, and meanwhile kills
 // them and the database, or suspends the relay. A seed decides the transactions and the faults, but not the scheduling, so a replay is

@@ -42,6 +42,7 @@ type fleet struct {
 	pipe     *os.File // their standard output
 	events   chan event
 	history  *history
+	server   *bourse.Broker // nil in the other set-ups
 
 	instances [3]*instance
 	started   int // processes
@@ -91,6 +92,7 @@ func (f *fleet) serveBroker() {
 	b, err := bourse.NewBroker(f.t.Context(), bourse.Options{InMemory: true})
 	require.NoError(f.t, err)
 	f.t.Cleanup(func() { b.Close() })
+	f.server = b
 	s, err := remote.NewServer(b, remote.ServerOptions{Lease: time.Second})
 	require.NoError(f.t, err)
 	l, err := net.Listen("unix", f.broker(0))

@@ -176,6 +176,18 @@ func (h *history) judge(orders, effects map[int]int) {
 	}
 }
 
+// judgeCopies takes the number of messages that the queue without Dedup has stored.
+func (h *history) judgeCopies(orders map[int]int, stored int) {
+	for id := range orders {
+		if h.jobs[id].Key == 0 {
+			stored--
+		}
+	}
+	if stored > 0 {
+		h.violate("%d rows were stored twice", stored)
+	}
+}
+
 // countTransactions returns the number of transactions that match.
 func (h *history) countTransactions(match func(*transactionRecord) bool) (n int) {
 	for _, tx := range h.transactions {

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/outbox"
 	"github.com/boursemq/bourse/outbox/dbtest/internal/databases"
@@ -129,6 +130,9 @@ func (r *run) play() {
 
 	orders := r.rowsByJob("orders")
 	r.history.judge(orders, r.rowsByJob("effects"))
+	if r.server != nil {
+		r.history.judgeCopies(orders, int(brokertest.Stats(r.t, r.server, queues[0].Name).Enqueued))
+	}
 	r.requireNoViolation()
 	r.report(len(orders))
 }
@@ -231,8 +235,11 @@ func (r *run) claims() []claim {
 		{what: "jobs behind another of their group", count: jobs(func(j *jobRecord) bool { return j.Position > 1 })},
 		{what: "repeated unique jobs", count: h.repeatedKeys},
 		{what: "take-overs", count: func() int { return h.takeOvers }, cause: fault{killRelay, anywhere}},
-		{what: "skipped duplicates from a relay", count: func() int { return h.relayedAgain }, cause: fault{killRelay, beforeDelete}},
 		{what: "skipped redeliveries", count: func() int { return h.redelivered }, cause: fault{killInstance, beforeAck}},
+	}
+	if r.setup == unconnected { // one broker stores a row once
+		relayedAgain := func() int { return h.relayedAgain }
+		all = append(all, claim{what: "skipped duplicates from a relay", count: relayedAgain, cause: fault{killRelay, beforeDelete}})
 	}
 	if r.database.Dialect == outbox.Postgres {
 		all = append(all, claim{what: "commits by pgx", count: inStyle(nativePgx)})

@@ -23,9 +23,9 @@ var bugs = []struct {
 		name: "a cursor after the last ID", file: "rows.go",
 		right: `return b.readRows(ctx, "CASE WHEN o.lane <> 0 THEN "+laneHold+" END", where, limit, others.args...)`,
 		wrong: `_ = where
-			rows, more, err = b.readRows(ctx, laneHold, "o.seq > ? ORDER BY o.seq", limit, cursor)
-			for _, r := range rows { cursor = r.seq }
-			return rows, more, err`,
+			found, err := b.readRows(ctx, laneHold, "o.seq > ? ORDER BY o.seq", limit, cursor)
+			for _, r := range found.rows { cursor = r.seq }
+			return found, err`,
 		extra: "var cursor int64",
 		found: "waited .* for an empty outbox|is out of order", // the next relay finds the rows, but too late
 	},
@@ -52,6 +52,12 @@ var bugs = []struct {
 		right: "exec(ctx, t.tx, d.bind(d.insertUnlessExists(",
 		wrong: "exec(ctx, b.db, d.bind(d.insertUnlessExists(",
 		found: "was never applied",
+	},
+	{
+		name: "a new stamp for each try", file: "stamps.go",
+		right: "id := j.id",
+		wrong: "id := newRowID()",
+		found: "were stored twice",
 	},
 	{
 		name: "a lease that never expires", file: "lease.go",

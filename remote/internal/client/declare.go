@@ -38,6 +38,9 @@ func declare[A, R any](
 
 // argumentsOf returns the arguments of a call for the server of s. They are never longer than r.payload.
 func (s *session) argumentsOf(r *request) []byte {
+	if r.hasRows && !slices.Contains(s.features, protocol.KeepOrigin.Name) {
+		return withoutRows(r.payload)
+	}
 	d := r.declaring
 	if d == nil {
 		return r.payload

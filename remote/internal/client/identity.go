@@ -86,6 +86,14 @@ func (c *Client) Identity() backend.Identity {
 	return c.broker.identity
 }
 
+func (c *Client) KeepOrigin(ctx context.Context) error {
+	return errorOf(change(ctx, c, protocol.KeepOrigin, protocol.None{}))
+}
+
+func (c *Client) Uploads(ctx context.Context) (backend.Uploads, error) {
+	return query(ctx, c, protocol.Uploads, protocol.None{})
+}
+
 // locate makes a query whose arguments have the origin from, or 0. It also returns the origin of the result.
 func locate[A, R any](ctx context.Context, c *Client, call protocol.Call[A, R], args A, from uint64) (_ R, origin uint64, _ error) {
 	r := newCall(call, args)

@@ -218,14 +218,14 @@ func (p *batchItem) answered(_ *request, result []byte, err error) {
 }
 
 func (c *Client) PublishBatch(ctx context.Context, ms []model.Message) []error {
-	if _, errs := c.publishBatch(ctx, ms); cmp.Or(errs...) != nil {
+	if _, errs := c.publishBatch(ctx, ms, nil); cmp.Or(errs...) != nil {
 		return errs
 	}
 	return nil
 }
 
 func (c *Client) Submit(ctx context.Context, ms []model.Message) []backend.Submitted {
-	items, errs := c.publishBatch(ctx, ms)
+	items, errs := c.publishBatch(ctx, ms, backend.RowStampsIn(ctx))
 	all := make([]backend.Submitted, len(ms))
 	for i := range all {
 		p := &items[i]
@@ -237,7 +237,7 @@ func (c *Client) Submit(ctx context.Context, ms []model.Message) []backend.Submi
 	return all
 }
 
-func (c *Client) publishBatch(ctx context.Context, ms []model.Message) ([]batchItem, []error) {
+func (c *Client) publishBatch(ctx context.Context, ms []model.Message, rows []model.Stamp) ([]batchItem, []error) {
 	ctx = c.guard.Shield(ctx)
 	items, started := make([]batchItem, len(ms)), make([]*request, 0, len(ms))
 	left, all := new(atomic.Int64), make(chan struct{})
@@ -248,6 +248,11 @@ func (c *Client) publishBatch(ctx context.Context, ms []model.Message) ([]batchI
 		p.message = ms[i]
 		p.left = left
 		p.all = all
+		if rows != nil {
+			p.stamp = rows[i]
+			p.made = backend.NewMessageID()
+			p.made.Stamp = &p.stamp
+		}
 		if err := c.start(ctx, &p.request); err != nil {
 			p.answered(nil, nil, err)
 		} else {
@@ -274,7 +279,8 @@ func (c *Client) RelayAtomic(ctx context.Context, ms []model.Message, first mode
 	if _, err := backend.CheckAtomic(ms, int(c.maxBodyBytes.Load()), c.Clock); err != nil {
 		return err
 	}
-	r := &request{class: publishing, call: protocol.PublishAtomic.Name, made: first}
+	rows := backend.RowStampsIn(ctx)
+	r := &request{class: publishing, call: protocol.PublishAtomic.Name, made: first, hasRows: rows != nil}
 	if first.Stamp == nil {
 		c.mu.Lock()
 		r.made = c.stampLocked(r, len(ms))
@@ -291,9 +297,19 @@ func (c *Client) RelayAtomic(ctx context.Context, ms []model.Message, first mode
 			}
 		}()
 	}
-	r.payload = codec.Append(nil, protocol.Transaction{Messages: ms, First: r.made})
+	r.payload = codec.Append(nil, protocol.Transaction{Messages: ms, First: r.made, Rows: rows})
 	r.bytes = len(r.payload)
 	return errorOf(exchange[protocol.None](ctx, c, r, nil))
+}
+
+// withoutRows returns a transaction for a server that would refuse the stamps of rows.
+func withoutRows(payload []byte) []byte {
+	tx, err := codec.DecodeArguments[protocol.Transaction](payload)
+	if err != nil { // the server reports it
+		return payload
+	}
+	tx.Rows = nil
+	return codec.Append(nil, tx)
 }
 
 func (c *Client) BodyLimit() int { return int(c.maxBodyBytes.Load()) }

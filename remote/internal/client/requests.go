@@ -37,6 +37,7 @@ type request struct {
 	reserved    bool  // it counts in Client.reserved
 	nonBlocking bool  // from TryPublish: fail instead of waiting for room
 	mayDrop     bool  // it was sent without its Transient, so the server does not know that its queue need not exist
+	hasRows     bool  // it is a transaction with protocol.Transaction.Rows
 
 	call    string // "" for a publish
 	payload []byte // the arguments of a call, or the headers of a publish

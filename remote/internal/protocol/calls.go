@@ -55,6 +55,9 @@ var (
 	// ReportProblems replaces the job problems that the server lists for this session.
 	ReportProblems = newCall[Problems, None]("reportProblems")
 
+	// KeepOrigin is known to exactly those servers that know Transaction.Rows.
+	KeepOrigin = newCall[None, None]("keepOrigin")
+
 	// RenewToken replaces the token of the session by another with the same name.
 	RenewToken = newCall[Renewing, TokenState]("renewToken")
 )
@@ -77,6 +80,7 @@ var (
 	Activity   = newCall[Queues, backend.Activity]("activity")
 	Consumers  = newCall[Queue, []model.ConsumerStats]("consumers")
 
+	Uploads      = newCall[None, backend.Uploads]("uploads")
 	CurrentStats = newCall[Queue, backend.QueueStats]("currentStats")
 	AwaitRoom    = newCall[None, None]("awaitRoom")               // counts against MaxWatches
 	AwaitQueue   = newCall[Awaiting, model.QueueID]("awaitQueue") // likewise
@@ -133,6 +137,7 @@ type (
 	Transaction struct {
 		Messages []model.Message
 		First    model.MessageID
+		Rows     []model.Stamp // see backend.WithRowStamps
 	}
 	Pausing struct {
 		Queue  string

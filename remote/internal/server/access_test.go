@@ -224,6 +224,8 @@ func permissionCases() []permissionCase {
 		needs(protocol.EraseHistory, backend.Erasure{Queue: "q"}, consume),
 		needs(protocol.NeedLargeValues, protocol.None{}),
 		needs(protocol.NeedSafeDefaults, protocol.None{}),
+		needs(protocol.KeepOrigin, protocol.None{}),
+		needs(protocol.Uploads, protocol.None{}),
 		needs(protocol.Change, protocol.Changing{Locator: at, Change: backend.Change{What: model.ChangeCancel}}, consume),
 		needs(protocol.Reschedule, protocol.Changing{
 			Locator: at, Change: backend.Change{What: model.ChangeReschedule, Due: time.Unix(1, 0)},

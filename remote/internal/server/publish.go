@@ -141,10 +141,6 @@ func (c *session) submit(with *submitter, d *decodedPublish, mayBlock bool) bool
 	if with.ctx == nil || with.ctx.Err() != nil {
 		with.ctx, with.cancel = newRequestContext(c.calling)
 	}
-	if with.claimed != d.stamp.Sender || with.sender == 0 {
-		with.sender = c.senderOf(d.stamp.Sender)
-		with.claimed = d.stamp.Sender
-	}
 	c.mu.Lock()
 	why := d.cancelled
 	d.cancel = with.cancel
@@ -154,7 +150,13 @@ func (c *session) submit(with *submitter, d *decodedPublish, mayBlock bool) bool
 		return true
 	}
 	with.stamp = d.stamp
-	with.stamp.Sender = with.sender
+	if !d.stamp.IsOfRow() { // any client may resend a row; the backend keeps such senders apart from the others
+		if with.claimed != d.stamp.Sender || with.sender == 0 {
+			with.sender = c.senderOf(d.stamp.Sender)
+			with.claimed = d.stamp.Sender
+		}
+		with.stamp.Sender = with.sender
+	}
 	id := model.MessageID{Instance: d.id.Instance, Number: d.id.Number, Stamp: &with.stamp}
 	pending := c.backend.Relay(with.ctx.of(d.pool), d.m, id, mayBlock, d.request)
 	c.mu.Lock()

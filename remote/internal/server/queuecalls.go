@@ -119,6 +119,12 @@ func init() {
 		c.hideGroupIDs(ctx, &stats)
 		return stats, err
 	})
+	handleAction(protocol.KeepOrigin, atOnce, func(c *session, ctx context.Context, _ protocol.None) error {
+		return c.backend.KeepOrigin(ctx)
+	})
+	handle(protocol.Uploads, atOnce, func(c *session, ctx context.Context, _ protocol.None) (backend.Uploads, error) {
+		return c.backend.Uploads(ctx)
+	})
 	handleAction(protocol.AwaitRoom, asWatch, func(c *session, ctx context.Context, _ protocol.None) error {
 		return c.backend.AwaitRoom(ctx)
 	})
@@ -144,6 +150,12 @@ func (c *session) publishAtomic(ctx context.Context, a protocol.Transaction) err
 	}
 	if err := c.mayPublishAll(a.Messages); err != nil {
 		return err
+	}
+	if len(a.Rows) > 0 {
+		if len(a.Rows) != len(a.Messages) || slices.ContainsFunc(a.Rows, func(s model.Stamp) bool { return !s.Valid() || !s.IsOfRow() }) {
+			return engine.Invalid("Rows", "must have the stamp of a row for each message")
+		}
+		ctx = backend.WithRowStamps(ctx, a.Rows)
 	}
 	a.First.Stamp.Sender = c.senderOf(a.First.Stamp.Sender)
 	err := c.backend.RelayAtomic(ctx, a.Messages, a.First)

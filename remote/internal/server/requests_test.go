@@ -258,6 +258,8 @@ func addSeeds(f *testing.F) {
 		callOf(id, protocol.EraseHistory, backend.Erasure{Queue: at.Queue}),
 		callOf(id, protocol.NeedLargeValues, protocol.None{}),
 		callOf(id, protocol.NeedSafeDefaults, protocol.None{}),
+		callOf(id, protocol.KeepOrigin, protocol.None{}),
+		callOf(id, protocol.Uploads, protocol.None{}),
 		callOf(id, protocol.JournalValue, protocol.Fetching{Consumer: 1}),
 		callOf(id, protocol.Reschedule, protocol.Changing{
 			Locator: at, Change: backend.Change{What: model.ChangeReschedule, Due: time.Unix(1e9, 0)},

@@ -11,6 +11,7 @@
 //   - server.go: starting and stopping a server
 //   - pgpool.go: a replica, and Pgpool-II in front of it
 //   - switchover.go: a primary, and a replica that takes its place
+//   - stall.go: a redo log that hangs
 //   - descendants.go: killing a server with all its processes
 package databases
 

@@ -23,6 +23,7 @@ type server struct {
 	installation
 	dir string // has the data, the socket and the log
 
+	preload string        // the library of PrepareStall, or ""
 	process *os.Process   // nil while it is down
 	exited  chan struct{} // closed when process has ended
 }
@@ -72,6 +73,9 @@ func (s *server) launch(words []string) (cmd *exec.Cmd, exited chan struct{}, er
 		cmd.Args = append(cmd.Args, strings.NewReplacer("$DIR", s.dir, "$PREFIX", s.prefix).Replace(word))
 	}
 	cmd.Dir = s.dir
+	if s.preload != "" {
+		cmd.Env = append(os.Environ(), "LD_PRELOAD="+s.preload)
+	}
 	cmd.Stdout = log
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: s.quit}
@@ -161,7 +165,7 @@ func (s *server) kill() error {
 	}
 	<-s.exited
 	s.process = nil
-	return nil
+	return os.RemoveAll(s.stallTrigger())
 }
 
 // remove ends the server, and deletes its directory.
