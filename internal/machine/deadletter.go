@@ -286,6 +286,3 @@ func (q *Queue) checkCopies() {
 		invariant.Check(q.IsDying(c.seq), "queue 26: queue %d has a copy of message %d, which is not dying", c.target, c.seq)
 	}
 }
-
-// parksOversized reports whether a reject with model.OversizedNote overrides DeadLetter.Discard.
-func (r Rules) parksOversized() bool { return r >= RulesSafeDefaults }

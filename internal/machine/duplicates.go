@@ -126,10 +126,8 @@ func (q *Queue) waitingMessage(id dedup.ID) (at model.Position, e Entry, ok bool
 	return model.Position{}, Entry{}, false
 }
 
-// remember records the id of a message that has just arrived. It ignores steps, so that no duplicate replaces one. It also gives
-// the message its default priority.
+// remember records the id of a message that has just arrived. It ignores steps, so that no duplicate replaces one.
 func (q *Queue) remember(e *Entry, in *incoming, from origin) {
-	e.Level = q.levelOf(in)
 	d := q.dedup()
 	if !d.Enabled() || in.known != nil || q.retained != nil && !q.retained.dedup.records(q.now) {
 		return

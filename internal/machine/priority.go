@@ -191,6 +191,3 @@ func (q *Queue) quorumNext() (level int, g *groups.Group) {
 	}
 	return level, g
 }
-
-// hasDefaultPriority reports whether a message without a priority counts as model.StrictDefaultPriority where the queue asks for that.
-func (r Rules) hasDefaultPriority() bool { return r >= RulesSafeDefaults }

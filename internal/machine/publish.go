@@ -203,7 +203,7 @@ func (in *incoming) label() string {
 // insert is the only way into a queue. It gives the message its size, level, group, id, status and expiry, and returns its number. The
 // message becomes ready at once, or when its delay is over. The caller has decided that nothing refuses it.
 func (q *Queue) insert(in *incoming, from origin) uint64 {
-	e := Entry{Seq: q.NextSeq, Ref: in.ref, Arrived: q.now, Size: in.size, Part: in.Part, Level: q.level(in.Priority)}
+	e := Entry{Seq: q.NextSeq, Ref: in.ref, Arrived: q.now, Size: in.size, Part: in.Part, Level: q.levelOf(in)}
 	q.NextSeq++
 	q.Count.Enqueued++
 	q.bytesIn += uint64(in.size)

@@ -82,6 +82,8 @@ const (
 	// RulesSafeDefaults adds:
 	//
 	//   - A message expires on time in a backoff too (messagettl.go).
+	//   - A quorum queue with strict priorities has a default priority (priority.go).
+	//   - A message that no AMQP client could read is parked despite DeadLetter.Discard (deadletter.go).
 	//   - A replayed or retried job makes its queue evict nothing (maxlength.go, flowrecovery.go).
 	//   - A step that is lost cancels only the steps that depend on it, if its flow waits for replays (flowgraph/dependents.go).
 	//   - A signal that repeats the last value while a saved job waits again has an answer of its own (flowrecovery.go).
@@ -330,6 +332,12 @@ func (r Rules) keepsDeathOrder() bool { return r >= RulesSafeDefaults }
 
 // forgetsDroppedRows reports whether a row of an outbox that was dropped as a duplicate is tried anew when it is resent.
 func (r Rules) forgetsDroppedRows() bool { return r >= RulesSafeDefaults }
+
+// hasDefaultPriority reports whether a message without a priority counts as model.StrictDefaultPriority where the queue asks for that.
+func (r Rules) hasDefaultPriority() bool { return r >= RulesSafeDefaults }
+
+// parksOversized reports whether a reject with model.OversizedNote overrides DeadLetter.Discard.
+func (r Rules) parksOversized() bool { return r >= RulesSafeDefaults }
 
 // needsLayout reports whether a snapshot must name the version, which plainLayout cannot.
 func (r Rules) needsLayout() bool { return r != RulesFirst }
