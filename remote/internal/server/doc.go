@@ -22,6 +22,7 @@
 //   - publish.go: the publisher
 //   - calls.go: registering and running calls
 //   - queuecalls.go: calls on queues and messages, and administration
+//   - replay.go: replaying a batch of dead letters
 //   - groupstats.go: the statistics of message groups, and who sees their IDs
 //   - groupcontrol.go: the pauses and limits of message groups
 //   - jobproblems.go: the job problems that clients report

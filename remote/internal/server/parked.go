@@ -18,11 +18,13 @@ func (c *session) reads(queue string) bool {
 }
 
 // visible returns the backend for one call that reads or changes messages.
-func (c *session) visible() backend.Backend {
+func (c *session) visible() backend.Backend { return c.visibleIn(c.backend) }
+
+func (c *session) visibleIn(b backend.Backend) backend.Backend {
 	if c.Authorize == nil {
-		return c.backend
+		return b
 	}
-	return backend.VisibleTo(c.reads, c.backend)
+	return backend.VisibleTo(c.reads, b)
 }
 
 // parkedAccess returns nil if the permission for the queue covers all its messages.

@@ -9,7 +9,6 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/outbound"
 	"github.com/boursemq/bourse/remote/internal/protocol"
@@ -204,14 +203,10 @@ func (c *session) change(ctx context.Context, a protocol.Changing) error {
 }
 
 func (c *session) peek(ctx context.Context, l backend.Locator) (backend.Browsed, error) {
-	return c.peekIn(ctx, c.visible(), l)
-}
-
-func (c *session) peekIn(ctx context.Context, visible backend.Querier, l backend.Locator) (backend.Browsed, error) {
 	if err := c.mayLocate(ctx, l); err != nil {
 		return backend.Browsed{}, err
 	}
-	return visible.Peek(ctx, l)
+	return c.visible().Peek(ctx, l)
 }
 
 func revisionOf(l backend.Locator, m *backend.Browsed) backend.Revision {
@@ -237,40 +232,6 @@ func (c *session) replace(ctx context.Context, a protocol.Replacing) (bool, erro
 	r.Message.Headers = a.Message.Headers
 	r.Message.Timestamp = a.Message.Timestamp
 	return c.backend.Replace(ctx, r)
-}
-
-func (c *session) replay(ctx context.Context, a protocol.Replaying) ([]backend.ReplayOutcome, error) {
-	if len(a.Moves) > protocol.MaxMoves {
-		return nil, engine.Invalid("Moves", "has %d, the limit is %d", len(a.Moves), protocol.MaxMoves)
-	}
-	ctx = outbound.WithAccount(ctx, nil) // the answer has no bodies
-	outcomes := make([]backend.ReplayOutcome, len(a.Moves))
-	var moves []backend.Revision
-	var places []int
-	visible := c.visible()
-	mayReturnTo := memoize(func(queue string) error { return c.may(Access{Action: Publish, Queue: queue}) })
-	for i, l := range a.Moves {
-		m, err := c.peekIn(ctx, visible, l)
-		switch {
-		case errors.Is(err, engine.ErrNotFound), err == nil && m.Err == nil && len(m.Deaths) == 0:
-			outcomes[i].Skipped = true
-		case err != nil:
-			return outcomes, err
-		case m.Err != nil:
-			outcomes[i].Failure = errtext.Errorf("message %d: %w", m.Position.Number(), m.Err)
-		default:
-			outcomes[i].Failure = mayReturnTo(m.Deaths[0].Queue)
-			if outcomes[i].Failure == nil {
-				moves = append(moves, revisionOf(l, &m))
-				places = append(places, i)
-			}
-		}
-	}
-	done, err := c.backend.Replay(ctx, moves)
-	for i, outcome := range done {
-		outcomes[places[i]] = outcome
-	}
-	return outcomes, err
 }
 
 func (c *session) browse(ctx context.Context, r backend.BrowseRequest) (page protocol.Page, err error) {
