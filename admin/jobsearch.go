@@ -83,6 +83,7 @@ func (s *server) searchJobs(r *request) (any, error) {
 	switch {
 	case count:
 		list.Figures, list.Partial, err = countJobs(r, search)
+		s.history.invalidate() // The next statistics tell a client whether jobs have moved during the count.
 	case selects:
 		list.Selected, page, err = s.selectJobs(r, search, action, after)
 	default:

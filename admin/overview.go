@@ -26,6 +26,7 @@ type overviewJSON struct {
 	Oldest        oldestJSON     `json:"oldest,omitzero"`
 	Lag           oldestJSON     `json:"lag,omitzero"`
 	Published     uint64         `json:"published"`
+	Delivered     uint64         `json:"delivered"`
 	Unroutable    uint64         `json:"unroutable"`
 	Pending       int            `json:"pending"`
 	Problems      []problemJSON  `json:"problems"`
@@ -120,6 +121,7 @@ func (s *server) getOverview(r *request) (any, error) {
 		m.Retrying += q.Retrying
 		m.Dying += q.Dying
 		m.Bytes += q.Bytes
+		j.Delivered += q.Delivered
 		j.Consumers += q.Consumers
 		j.DeadLetters += q.deadLetters
 		waits := q.Ready > q.PausedReady && q.deadLetters == 0

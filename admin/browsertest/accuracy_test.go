@@ -171,6 +171,43 @@ func TestCountsAreOfOneMoment(t *testing.T) {
 	}
 }
 
+// Jobs finish after the statistics have counted them as waiting, and before the finished jobs are counted.
+func TestAJobThatMovesIsNotCountedTwice(t *testing.T) {
+	t.Parallel()
+	for view, address := range map[string]string{"queue": queueAddress("mail"), "jobs": "#/jobs"} {
+		t.Run(view, func(t *testing.T) {
+			s := mailSite(t)
+			for i := range 101 { // With many queues, the overview reuses its statistics.
+				s.declare(bourse.Queue{Name: fmt.Sprint("idle", i)})
+			}
+			s.put("mail", jobs("job", 11_000)...) // more than a count reads
+			moved, release := context.WithCancel(s.ctx)
+			defer release()
+			s.intercept(func(_ http.ResponseWriter, r *http.Request) bool {
+				if r.URL.Query().Has("count") {
+					<-moved.Done()
+				}
+				return false
+			})
+			p := s.open("")
+			eval[string](p, script("location.hash = %s", address))
+			p.see("main", "Searching…")
+			eval[chromedp.Void](p, `test.$("#live").click()`) // No refresh may correct the first result.
+			for range 5 {
+				s.check(s.take("mail").AckSync(s.ctx))
+			}
+			release()
+			p.see(".pills", "Done 5")
+			p.see(".pills", "All 11,000+ Scheduled 0 Waiting 11,000")
+			p.see(".matches", "At least 11,000 jobs")
+
+			p.visit("#/queues")
+			p.visit(address)
+			p.see(".pills", "All 11,000 Scheduled 0 Waiting 10,995")
+		})
+	}
+}
+
 func TestACountIsNotBelowItsRows(t *testing.T) {
 	s := newSite(t, bourse.Options{})
 	s.declare(bourse.Queue{Name: "q"})
@@ -215,8 +252,10 @@ func TestTheListIsLiveOrSaysThatItIsNot(t *testing.T) {
 	p.see("main", "third")
 	arrive("fourth")
 	p.see("main", "All 3", "Jobs have changed since this search")
+	equal(t, "the header above an old list", p.text("#live"), "Behind")
 	p.click("", "Search again")
 	p.see(".records", "fourth")
+	p.see("#live", "Live")
 }
 
 func TestTheFailingQueueShowsItsDeadLetters(t *testing.T) {

@@ -4,6 +4,7 @@
 //   title    the name of the tab
 //   load()   fetches what the view shows
 //   draw()   describes it, see dom.js
+//   behind() optional; says that a list in it is known to be out of date
 
 import { current, href } from "./address.js";
 import { get, root } from "./api.js";
@@ -152,6 +153,7 @@ function drawFrame() {
   const problems = Object.values(session.overview?.problem_counts ?? {}).reduce((sum, n) => sum + n, 0);
   const severity = session.overview?.problems[0]?.severity;
   const broken = failure && !failure.gone;
+  const behind = !failure && view.behind?.();
   document.title = `${problems ? `(${problems}) ` : ""}\u2068${visible(view.title)}\u2069 · bourse`;
 
   const unused = unusedSections(session.overview ?? {});
@@ -164,8 +166,8 @@ function drawFrame() {
     vhostMenu(session.overview?.vhosts ?? []),
     session.overview?.read_only && h("span.badge", { title: "This web UI is configured as read-only" }, "Read-only"),
     h("button.plain", { id: "live", title: live ? "Stop refreshing" : "Refresh every two seconds", onclick: toggleLive },
-      h("span.dot", { class: broken ? "error" : live && "good" }),
-      !live ? "Frozen" : !broken ? "Live" : failure.offline ? "Offline" : "Error"),
+      h("span.dot", { class: broken ? "error" : live && !behind && "good" }),
+      !live ? "Frozen" : behind ? "Behind" : !broken ? "Live" : failure.offline ? "Offline" : "Error"),
     themeButton(drawFrame),
   ]);
 

@@ -8,18 +8,27 @@ import { session } from "./session.js";
 
 const restFactor = 20, longestRest = 30e3; // a search rests for twenty times as long as the broker took, up to half a minute
 
-// Search keeps the result of find, an async function. If that result has "long", the search is repeated only on request.
+// Search keeps the result of find, an async function. If that result has "long", the search is repeated only on request. roundTrips
+// is the number of requests that find makes one after another, at least.
 export class Search {
   result = null;
   failure = null;
   running = false;
   #find;
-  #last = {}; // the version and the count of changes that the result is for
+  #roundTrips;
+  #last = {}; // the version and the count of changes that the latest run is for
+  #resultVersion;
   #version;
   #restUntil = 0;
 
-  constructor(find) {
+  constructor(find, roundTrips = 1) {
     this.#find = find;
+    this.#roundTrips = roundTrips;
+  }
+
+  // behind says that the queue has changed since the result was found.
+  get behind() {
+    return this.result !== null && this.#version !== this.#resultVersion;
   }
 
   // outdated says that the queue has changed, and that the search is not running again yet.
@@ -43,12 +52,13 @@ export class Search {
     this.running = true;
     try {
       this.result = await this.#find();
+      this.#resultVersion = this.#last.version;
       this.failure = null;
     } catch (error) {
       this.failure = error;
     }
     this.running = false;
-    const work = performance.now() - start - session.roundTrip; // the time on the network costs the broker nothing
+    const work = performance.now() - start - this.#roundTrips * session.roundTrip; // the time on the network costs the broker nothing
     this.#restUntil = performance.now() + Math.min(longestRest, restFactor * work);
     session.redraw();
   }

@@ -83,7 +83,9 @@ export function groupList(params, signal) {
     ];
   }
 
-  return { exist, load, brief, draw };
+  const behind = () => onTab && [largest, configured, found].some((search) => search.behind);
+
+  return { exist, load, brief, draw, behind };
 }
 
 // defaults puts into words what the queue allows each group.

@@ -11,6 +11,14 @@ const mostKinds = 5; // until the user asks for all
 
 export const sum = (figures, field) => figures.reduce((total, figure) => total + figure[field], 0);
 
+// acrossStates adds up counts of several states. These are taken one after another, so if jobs have moved meanwhile, a job may be in two of
+// them. Then the result is a lower bound: the largest count, or least.
+export function acrossStates(counts, moved, least = 0) {
+  const all = counts.reduce((a, b) => a + b, 0);
+  const count = moved ? Math.max(least, ...counts) : all;
+  return { count, more: count < all };
+}
+
 export const figureOf = (job) => ({
   kind: job.kind ?? "", state: job.state, jobs: 1, failures: failuresOf(job),
   ran_ms: job.attempts?.find((a) => a.outcome === "done")?.ran_ms ?? 0,
@@ -32,11 +40,15 @@ export function kindsPanel(link) {
     session.redraw();
   }
 
-  return ({ figures, partial }, states) => {
+  return ({ figures, partial, moved }, states) => {
     if (!figures.some((f) => f.kind || f.failures > 0 || f.ran_ms > 0)) return null; // it would only repeat the counts of the states
     const kinds = [...Map.groupBy(figures, (f) => f.kind)].map(([kind, of]) => ({ kind, of, jobs: sum(of, "jobs") }))
       .sort((a, b) => b.jobs - a.jobs || a.kind.localeCompare(b.kind));
-    const total = ({ of }, state) => sum(of.filter((f) => f.state === state), "jobs");
+    const total = ({ of }, state, field = "jobs") => sum(of.filter((f) => f.state === state), field);
+    const failures = (row) => {
+      const all = acrossStates(states.map((state) => total(row, state, "failures")), moved);
+      return [count(all.count), all.more && "+"];
+    };
     const isKind = ({ kind }) => kind && kind !== "(other kinds)";
     const jobs = (row, state) => count(total(row, state), (n) =>
       h(isKind(row) ? "a" : "span", { href: isKind(row) ? link({ kind: row.kind, state }) : null },
@@ -47,7 +59,7 @@ export function kindsPanel(link) {
         { label: "Kind", style: "main", cell: (row) =>
           (isKind(row) ? h("a", { href: link({ kind: row.kind }) }, text(row.kind)) : quiet(row.kind || "(no kind)")) },
         ...states.map((state) => ({ label: capital(state), style: "number", cell: (row) => jobs(row, state) })),
-        { label: "Failed attempts", style: "number", cell: ({ of }) => count(sum(of, "failures")) },
+        { label: "Failed attempts", style: "number", cell: failures },
         { label: "Mean run time", style: "number", cell: (row) =>
           total(row, "done") > 0 && duration(sum(row.of, "ran_ms") / total(row, "done")) },
       ])),

@@ -16,7 +16,7 @@ import { findJobs, Search, summarise } from "../search.js";
 import { session } from "../session.js";
 import { capital } from "../states.js";
 import { Ticks } from "../ticks.js";
-import { figureOf, jobsByStatistics, kindsPanel, sum } from "./jobfigures.js";
+import { acrossStates, figureOf, jobsByStatistics, kindsPanel, sum } from "./jobfigures.js";
 import { searchBox } from "./jobsearch.js";
 import { jobTable, unreadableBanner } from "./jobtable.js";
 import { deathsTable } from "./problems.js";
@@ -35,9 +35,15 @@ const mostRequests = 4; // for one page; each examines about 250,000 jobs, and m
 const mostRepeated = 2000; // a filter that may have to read more jobs is applied again only on request
 const mostCauses = 10;
 
+// versionOf returns a value that changes when a job moves. It takes the answers of GET overview and, for one queue, of GET queues/-.
+function versionOf({ published, delivered, messages, dead_letters }, detail) {
+  const { totals, ready, delayed, suspended, dying, bytes } = detail?.queue ?? {};
+  return JSON.stringify([dead_letters, detail ? [totals, ready, delayed, suspended, dying, bytes] : [published, delivered, messages]]);
+}
+
 export function jobsView(params, signal) {
   const list = jobList("jobs", params, signal);
-  return { title: "Jobs", load: () => list.load(), draw: () => [heading("Jobs"), list.draw()] };
+  return { title: "Jobs", load: () => list.load(), draw: () => [heading("Jobs"), list.draw()], behind: list.behind };
 }
 
 // jobList is a part of the view "jobs" or "queue". In the latter, load takes the answer of GET queues/-.
@@ -53,7 +59,7 @@ export function jobList(view, params, signal) {
 
   const whole = () => ({ ...filter, ...scope });
   const link = (changes) => href(view, { name, ...filter, ...changes });
-  const page = new Search(find);
+  const page = new Search(find, 2);
   const causes = new Search(() => summarise(name, narrowing, signal));
   const ticks = new Ticks();
   const drawSearch = searchBox({ link, search, anyQueue: view === "jobs" });
@@ -73,8 +79,9 @@ export function jobList(view, params, signal) {
     return messages + finished + session.overview.dead_letters;
   }
 
-  // find takes the rows, the counts and the statistics together, so that the list never shows old figures beside new ones.
+  // find takes the rows, the counts and the statistics together. The statistics afterwards tell whether jobs have moved meanwhile.
   async function find() {
+    const before = versionOf(session.overview, detail);
     const known = !narrowed && statistics();
     const long = narrowed && jobsInScope() > mostRepeated;
     const ofJobs = () => get("job-records", { ...queryOf(whole()), state: null, count: true }, signal);
@@ -86,7 +93,9 @@ export function jobList(view, params, signal) {
     if (filter.state === "failed" && found.jobs.length === 0 && !signal.aborted) {
       go(view, { name, ...filter, state: null }, { replace: true });
     }
-    return { ...found, known, long, totals: !counted.failure && totalsOf(found, counted), countFailure: counted.failure };
+    const moved = await Promise.all([get("overview", {}, signal), detail && get("queues/-", { name }, signal)])
+      .then((answers) => versionOf(...answers) !== before, () => true);
+    return { ...found, known, long, totals: !counted.failure && { ...totalsOf(found, counted), moved }, countFailure: counted.failure };
   }
 
   // A search reads further than a count, and at another instant. So the rows are the figures of a state if they are all its matches, or
@@ -111,9 +120,7 @@ export function jobList(view, params, signal) {
       scope.preferMessages ??= worksOnDeadLetters(detail);
     }
     filter ??= filterOf(params, { deadLetters: detail?.queue.dead_letters > 0 });
-    const { published, messages, dead_letters } = session.overview;
-    const { totals, ready, delayed, suspended, dying, bytes } = detail?.queue ?? {};
-    const version = JSON.stringify([dead_letters, detail ? [totals, ready, delayed, suspended, dying, bytes] : [published, messages]]);
+    const version = versionOf(session.overview, detail);
     // Neither progress nor the end of a dead letter's flow changes a figure of the queue.
     const volatile = page.result?.jobs.some((job) => job.state === "running" || (job.flow && job.died_in));
     // A failure, such as a timeout, may have cost as much as a whole search. So it waits for "Search again".
@@ -139,7 +146,7 @@ export function jobList(view, params, signal) {
   // tally returns how many jobs have one of the states. With "more" that is a lower bound. A count stops early in a long backlog, so the
   // statistics complete it where they can.
   function tally(wanted) {
-    const { totals, known } = page.result ?? {};
+    const { jobs, totals, known } = page.result ?? {};
     if (!totals) return {};
     const byStatistics = known ? jobsByStatistics(known, { allQueues: !detail }) : {};
     const each = wanted.map((state) => {
@@ -147,7 +154,9 @@ export function jobList(view, params, signal) {
       const more = totals.partial.includes(state);
       return more && byStatistics[state] !== undefined ? { count: Math.max(count, byStatistics[state]) } : { count, more };
     });
-    return { count: sum(each, "count"), more: each.some(({ more }) => more) };
+    const rows = jobs.filter((job) => wanted.includes(job.state)).length;
+    const all = acrossStates(each.map(({ count }) => count), totals.moved, rows);
+    return { count: all.count, more: all.more || each.some(({ more }) => more) };
   }
 
   function draw() {
@@ -242,5 +251,8 @@ export function jobList(view, params, signal) {
       change("Publish a message", () => askToPublish({ queue: name })));
   }
 
-  return { load, draw };
+  // After a failure the list is not searched again, so it may be behind too.
+  const behind = () => page.behind || Boolean(page.failure || page.result?.countFailure) || (showsCauses() && causes.behind);
+
+  return { load, draw, behind };
 }

@@ -28,6 +28,7 @@ export function queueView(params, signal) {
 
   return {
     title: name,
+    behind: () => jobs.behind() || groups.behind(),
 
     async load() {
       detail = await get("queues/-", { name, range: chartRange() }, signal);
