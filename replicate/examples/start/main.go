@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
@@ -22,15 +23,14 @@ func main() {
 	check(err)
 	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: node})
 	check(err)
-
-	mux := http.NewServeMux()
-	mux.Handle("/health/", admin.Health(b))
-	mux.HandleFunc("POST /mail/{to}", func(w http.ResponseWriter, r *http.Request) {
+	http.Handle("/health/", admin.Health(b))
+	http.HandleFunc("POST /mail/{to}", func(w http.ResponseWriter, r *http.Request) {
 		if _, err := b.Enqueue(r.Context(), "mail", bourse.Message{Body: []byte(r.PathValue("to"))}); err != nil {
 			http.Error(w, "try again", http.StatusServiceUnavailable)
 		}
 	})
-	go func() { log.Fatal(http.ListenAndServe(os.Getenv("ADDR"), mux)) }() // first, since Reconcile waits for a quorum
+	server := &http.Server{Addr: os.Getenv("ADDR"), ReadTimeout: time.Minute}
+	go func() { log.Fatal(server.ListenAndServe()) }() // first, since Reconcile waits for a quorum
 	_, err = b.Reconcile(ctx, bourse.ReconcileOptions{}, bourse.JobQueue("mail"))
 	if err == nil {
 		err = b.Work(ctx, "mail", send, bourse.WorkOptions{Concurrency: 8}) // until a signal comes, or the node fails
