@@ -307,9 +307,10 @@ func (n *Node) wireMembers(at bootstrap.Location) {
 		NodeID: cfg.NodeID, Dir: cfg.Dir, Timing: cfg.timing(), Logger: cfg.Logger,
 		Cluster: n.cluster, Problems: n.problems, Stopper: n.stopper, Identity: n.identity, Host: n.host, Groups: n.groups,
 		Peers: n.peers, Health: n.health, Tables: n.tables, Coordinator: n.coordinator,
-		Announce: n.announce,
-		HandOver: n.balancer.HandOver,
-		Close:    n.Close,
+		Announce:    n.announce,
+		IsOnlyRelay: func() bool { return n.coordinator.Statuses()[cfg.NodeID].Relays != "" },
+		HandOver:    n.balancer.HandOver,
+		Close:       n.Close,
 	})
 }
 

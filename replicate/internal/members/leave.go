@@ -68,6 +68,9 @@ type DepartureEnv struct {
 	// Announce sends a hello to all members now.
 	Announce func()
 
+	// IsOnlyRelay reports whether no other node can relay some broken link.
+	IsOnlyRelay func() bool
+
 	// HandOver starts to transfer the node's leaderships to other nodes.
 	HandOver func()
 
@@ -258,7 +261,7 @@ func (d *Departure) AwaitRemoval() {
 		d.mu.Lock()
 		waiting := d.leaveCtx != nil
 		d.mu.Unlock()
-		if d.env.Coordinator.Statuses()[d.env.NodeID].Relays != "" {
+		if d.env.IsOnlyRelay() {
 			began = time.Now()
 		}
 		if !waiting && (d.overdue.Load() || time.Since(began) > 12*d.env.Timing.Leaderless()) {

@@ -63,9 +63,10 @@ func newNode(t *testing.T, dir string) *node {
 	n.departure = NewDeparture(DepartureEnv{
 		NodeID: 1, Timing: env.Timing, Logger: log, Cluster: env.Cluster, Problems: env.Problems, Stopper: env.Stopper,
 		Identity: env.Identity, Host: env.Host, Groups: env.Groups, Health: health.New(health.Env{Timing: env.Timing}),
-		Peers:    views,
-		Announce: func() {},
-		HandOver: func() { n.events = append(n.events, "hand over") },
+		Peers:       views,
+		Announce:    func() {},
+		IsOnlyRelay: func() bool { return false },
+		HandOver:    func() { n.events = append(n.events, "hand over") },
 		Close: func() error {
 			n.departure.AwaitRemoval()
 			n.events = append(n.events, "close")

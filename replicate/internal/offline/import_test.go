@@ -78,7 +78,7 @@ func TestImportIsRepeatableAndRetiresItsSource(t *testing.T) {
 func TestWrongDirectoriesAreRefused(t *testing.T) {
 	c := testkit.Check(t)
 	target, other := newTarget(c), t.TempDir()
-	c.Is(Import(t.Context(), target, target.Dir), bourse.ErrInvalid)
+	c.Is(CheckApart(target.Dir, target.Dir), bourse.ErrForeignDir)
 	c.Is(Import(t.Context(), target, other), ErrNothingToImport)
 	c.Is(CheckOutside(filepath.Join(other, "new"), []string{other}), bourse.ErrInvalid)
 	c.OK(CheckOutside(target.Dir, []string{other}))
