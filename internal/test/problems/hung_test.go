@@ -83,6 +83,10 @@ func TestHungPoolFailsOnlyLiveness(t *testing.T) {
 			elapse(time.Duration(c.hungIn)*time.Minute - time.Second)
 			require.Contains(f, probe(worker, "live"), "200")
 			elapse(2 * time.Second)
+			if c.opts.Prefetch > 0 && worker != f.b {
+				// The first check coincides with the ack deadline of the prefetched jobs, and can miss them on their way to the server.
+				elapse(10 * time.Second)
+			}
 			require.Regexp(f, `^503 .*all handlers of queue \\"q\\" are hung`, probe(worker, "live"))
 			require.Contains(f, probe(worker, "ready"), "200")
 			require.Equal(f, bourse.Health{Ready: true, SafeToStop: true, HungHandlers: `queue "q"`}, worker.Health())
