@@ -23,14 +23,14 @@ import (
 //  1. Replica.Apply passes the effect to the hook On.DeadLetter, which Open has set to addEffect.
 //  2. On the forwarder's goroutine, deadLetterOrder.take runs the task. It may have to wait first: after downtime, or in sourceTurns.
 //  3. forward reads the message from the log, and routes it with machine.RouteDead.
-//  4. move.send (deadlettermove.go) proposes the command that moves it to the targets in its own replica. For other targets it joins their
-//     lanes (deadletterlanes.go), and is removed from its source when all have it.
+//  4. move.send (deadlettermove.go) proposes the command that moves it to the targets in its own replica. For other targets, and for those
+//     that may be full, it joins their lanes (deadletterlanes.go), and is removed from its source when all have it.
 type forwarder struct {
 	replicaset.TaskQueue[forwardTask]
 	broker *Broker
 	order  deadLetterOrder
 	turns  sourceTurns
-	full   fullTargets
+	full   fullTargetLog
 	lanes  lanes
 
 	effects    atomic.Uint64 // how many were added
@@ -45,7 +45,7 @@ func newForwarder(b *Broker) *forwarder {
 	f.Init()
 	f.order.forwarder = f
 	f.turns = sourceTurns{forwarder: f, turns: map[model.QueueID]*sourceTurn{}}
-	f.full = fullTargets{forwarder: f, backlogs: map[model.QueueID]*targetBacklog{}}
+	f.full.broker = b
 	f.lanes = lanes{forwarder: f, byKey: map[laneKey]*lane{}, inbound: map[*replica.Replica]*inbound{}}
 	return f
 }
@@ -79,25 +79,28 @@ type forwardTask struct {
 	missed bool   // its targets were deleted, which this node's topology may not show yet
 
 	progress *letterProgress // nil until an attempt has left something undone
-	backlog  *targetBacklog  // the backlog of a full target that is retrying the task, or nil
 
 	expected bool          // LateMessages.Expect has prepared its targets
 	release  model.Instant // if not 0, the task only starts a round of deadLetterOrder up to that time
 	only     func()        // if not nil, the task only calls this function
 }
 
-// letterProgress is what the tasks of one dead letter share. A dead letter has a task in each lane, one for each other target that is
-// full, and one for the retry after an error. The forwarder's goroutine owns this type.
+// letterProgress is what the tasks of one dead letter share. A dead letter has a task in each lane, and one for the retry after an
+// error. The forwarder's goroutine owns this type.
 type letterProgress struct {
 	copied   []model.QueueID // targets that have got the message through a lane
 	inLanes  []model.QueueID // targets in whose lanes the dead letter waits
 	expired  []model.QueueID // targets that have expired but may still exist; they would be deleted with the dead letter in them
-	waitsFor []model.QueueID // full targets in whose backlogs the dead letter waits
 	retryDue bool            // retryLater has set a timer
 }
 
 func (p *letterProgress) leaveLane(target model.QueueID) {
 	p.inLanes = slices.DeleteFunc(p.inLanes, func(id model.QueueID) bool { return id == target })
+}
+
+// isInLane reports whether the dead letter waits in the lane to a target.
+func (t *forwardTask) isInLane(target model.QueueID) bool {
+	return t.progress != nil && slices.Contains(t.progress.inLanes, target)
 }
 
 // shared returns the progress of t, which copies of t share from now on.
@@ -153,7 +156,6 @@ func (f *forwarder) retryLater(task *forwardTask, err error) {
 	}
 	again := *task
 	again.tries++
-	again.backlog = nil
 	progress.retryDue = true
 	f.broker.Clock.AfterFunc(f.backOff(task, task.tries, err), func() {
 		f.call(func() {

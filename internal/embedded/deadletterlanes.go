@@ -13,8 +13,9 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// lanes copies dead letters, and the due messages of delay queues, to queues in other replicas. Each source queue has a lane to each of its
-// targets, so a target that is slow, full or stopped holds up only its own lanes. The forwarder's goroutine owns this type.
+// lanes brings dead letters, and the due messages of delay queues, to queues that are in other replicas or may be full. Each source queue
+// has a lane to each such target, so a target that is slow, full or stopped holds up only its own lanes. The forwarder's goroutine owns
+// this type.
 //
 // A lane sends its dead letters in windows, one window at a time, and each on a goroutine of its own. It goes on behind the last dead
 // letter that the target has stored, and the target stores none of a window behind one that it has refused. A new leader sends the same
@@ -59,6 +60,10 @@ const (
 	maxInboundBytes = 8 << 20
 	// transferOverhead is about the memory that a dead letter in a window takes beside its message.
 	transferOverhead = 1 << 10
+
+	// Each attempt writes its message to the log, so the pause before the next window grows while a target stays full.
+	minFullPause = 10 * time.Millisecond
+	maxFullPause = 4 * time.Second
 )
 
 // window is the first dead letters of a lane.
@@ -75,12 +80,14 @@ type window struct {
 	err     error // why none was sent
 }
 
-// carries reports whether m has to reach a target in its own replica through a lane, since a move would overtake that lane.
+// carries reports whether m has to reach a target in its own replica through a lane. By itself it would overtake the dead letters of that
+// lane, or take room that an earlier one was refused.
 func (ls *lanes) carries(m *move, target model.QueueID) bool {
-	if len(ls.byKey) == 0 || !ls.forwarder.broker.Mode.AnyNode() { // without receipts, a copy might arrive twice
-		return false
+	if ls.find(&m.task, target) != nil {
+		return true
 	}
-	return ls.find(&m.task, target) != nil
+	def, _ := ls.forwarder.broker.Routes.Load().QueueByID(target)
+	return def.Limited() && !def.Evicts()
 }
 
 // find returns the lane that a dead letter has to join, or nil if it needs a new one. A source stays in its lane until that is empty.
@@ -105,7 +112,6 @@ func (ls *lanes) add(m *move, target model.QueueID) {
 	}
 	ls.register(l, m.task.Queue)
 	task := m.task
-	task.backlog = nil
 	task.expected = false
 	l.waiting = append(l.waiting, task)
 }
@@ -175,7 +181,9 @@ func (ls *lanes) fill(w *window) {
 			break
 		}
 		if wanted {
-			w.add(m)
+			if !w.add(m) {
+				break
+			}
 			continue
 		}
 		task.progress.leaveLane(l.target)
@@ -192,14 +200,20 @@ func (ls *lanes) fill(w *window) {
 	}
 }
 
-func (w *window) add(m *move) {
+// add adds m to w, unless one would be a copy and the other a move. Neither of those can name the other as its predecessor.
+func (w *window) add(m *move) (added bool) {
+	way := m.wayTo(w.lane.target)
+	if len(w.transfers) > 0 && (way == replica.ByCopy) != (w.transfers[0].Way == replica.ByCopy) {
+		return false
+	}
 	message := m.appendMessage(make([]byte, 0, m.storedSize()))
 	m.dropContent()
 	w.moves = append(w.moves, m)
 	w.transfers = append(w.transfers, replica.Transfer{
-		Source: m.source, ID: model.DeadLetterTransfer(m.task.Queue, m.task.Seq), Queue: w.lane.target, Message: message,
+		Source: m.source, ID: model.DeadLetterTransfer(m.task.Queue, m.task.Seq), Queue: w.lane.target, Message: message, Way: way,
 	})
 	w.bytes += cap(message) + transferOverhead
+	return true
 }
 
 // send does all that waits for the target, and sets the outcome of w.
@@ -248,7 +262,7 @@ func (ls *lanes) end(w *window) {
 		ls.pause(l, f.backOff(&l.waiting[0], l.failures, err))
 		l.failures++
 	case full:
-		l.pause = min(max(2*l.pause, minRoundPause), maxRoundPause)
+		l.pause = min(max(2*l.pause, minFullPause), maxFullPause)
 		ls.pause(l, l.pause)
 	default:
 		f.call(func() { ls.begin(l) })
@@ -278,7 +292,7 @@ func (ls *lanes) settle(w *window) (left int, full bool, _ error) {
 		case x.Failed():
 			return i, false, x.Err
 		case x.Stored():
-			m.copied(target)
+			m.stored(target, x.Way)
 		case x.Err != nil: // it is not pending
 			m.task.progress.leaveLane(target)
 		case x.Answer.Code != machine.AnswerFull:

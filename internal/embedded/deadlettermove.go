@@ -79,9 +79,6 @@ func (m *move) Done(a logapi.Answer, err error) {
 		a.Data = slices.Clone(a.Data)
 		f.call(func() { m.partlyRefused(a) })
 	}
-	if b := m.task.backlog; b != nil {
-		f.call(func() { b.unanswered-- })
-	}
 }
 
 // partlyRefused handles the answer to a proposal that some targets have refused.
@@ -102,11 +99,11 @@ func (m *move) awaitRoom(a logapi.Answer) (taken, refusals int) {
 	}
 	for _, no := range refused {
 		switch {
-		case no.Queue == machine.MoreTargets:
+		case no.Queue == machine.MoreTargets, m.task.isInLane(no.Queue):
 		case m.wouldBlockLine(no):
 			f.retryLater(&m.task, f.broker.fullError(a))
-		default:
-			f.full.add(m, no.Queue)
+		default: // it is sealed, or has got a limit since the dead letter was routed
+			f.lanes.add(m, no.Queue)
 		}
 	}
 	return taken, len(refused)
@@ -129,7 +126,6 @@ func (m *move) mustStepAside(a logapi.Answer) bool {
 func (m *move) routeAgain() {
 	again := m.task
 	again.missed = true
-	again.backlog = nil
 	m.forwarder.Add(again)
 }
 
@@ -140,8 +136,6 @@ func (m *move) propose() {
 	m.dying.Carried = model.Carried{} // it may be large, and m lives until its answer
 	if err != nil {
 		m.forwarder.refused(&m.task, err)
-	} else if b := m.task.backlog; b != nil {
-		b.unanswered++
 	}
 }
 
@@ -198,19 +192,16 @@ func (m *move) holders() []model.QueueID {
 	return slices.Concat(m.dying.Copies, m.task.progress.copied)
 }
 
-// send stores the message in each target that lacks it and has room. The targets in the source's replica get their copies in one command.
-// That command also removes the message from its source, unless some target still lacks it.
+// send stores the message in each target that lacks it. The targets that need no lane get their copies in one command. That command also
+// removes the message from its source, unless some target still lacks it.
 func (m *move) send() {
-	f := m.forwarder
 	if len(m.targets) == 0 && len(m.holders()) == 0 {
 		m.drop()
 		return
 	}
 	near := m.joinLanes()
 	m.task.expected = true
-	lacking := len(near)
-	near = slices.DeleteFunc(near, func(id model.QueueID) bool { return f.full.defers(m, id) })
-	unfinished := len(near) < lacking || m.task.progress != nil && len(m.task.progress.inLanes) > 0
+	unfinished := m.task.progress != nil && len(m.task.progress.inLanes) > 0
 	switch {
 	case len(near) > 0 && unfinished:
 		m.proposed = slices.Concat(near, []model.QueueID{machine.MoreTargets})
@@ -223,16 +214,13 @@ func (m *move) send() {
 	}
 }
 
-// joinLanes adds the message to the lanes of the targets that lack it and need a copy. It returns the other targets that lack it.
+// joinLanes adds the message to the lanes of the targets that lack it and need one. It returns the other targets that lack it.
 func (m *move) joinLanes() (near []model.QueueID) {
-	f, have := m.forwarder, m.holders()
-	elsewhere := func(id model.QueueID) bool { return f.broker.Replicas.Of(id) != m.source }
-	// A move names only the targets in its own replica. The command of finish can name all.
-	copiesOnly := m.tracked && slices.ContainsFunc(m.targets, elsewhere)
+	f, have, copiesOnly := m.forwarder, m.holders(), m.copiesOnly()
 	for _, id := range m.targets {
 		switch {
-		case slices.Contains(have, id), m.task.progress != nil && slices.Contains(m.task.progress.inLanes, id):
-		case copiesOnly, elsewhere(id), f.lanes.carries(m, id):
+		case slices.Contains(have, id), m.task.isInLane(id):
+		case copiesOnly, m.isElsewhere(id), f.lanes.carries(m, id):
 			f.lanes.add(m, id)
 		default:
 			near = append(near, id)
@@ -241,11 +229,35 @@ func (m *move) joinLanes() (near []model.QueueID) {
 	return near
 }
 
-// copied is called when a lane has stored the message in its target. The last lane lets the message leave its source.
-func (m *move) copied(target model.QueueID) {
+func (m *move) isElsewhere(target model.QueueID) bool {
+	return m.forwarder.broker.Replicas.Of(target) != m.source
+}
+
+// copiesOnly reports whether no command may move the message. A move names only the targets in its own replica, whereas the command of
+// finish can name all.
+func (m *move) copiesOnly() bool { return m.tracked && slices.ContainsFunc(m.targets, m.isElsewhere) }
+
+// wayTo returns how a lane stores the message in a target that lacks it.
+func (m *move) wayTo(target model.QueueID) replica.Way {
+	if m.isElsewhere(target) || m.copiesOnly() {
+		return replica.ByCopy
+	}
+	have := m.holders()
+	if slices.ContainsFunc(m.targets, func(id model.QueueID) bool { return id != target && !slices.Contains(have, id) }) {
+		return replica.ByPartialMove
+	}
+	return replica.ByMove
+}
+
+// stored is called when a lane has stored the message in its target. The last lane lets the message leave its source.
+func (m *move) stored(target model.QueueID, way replica.Way) {
 	progress := m.task.progress
-	progress.copied = append(progress.copied, target)
 	progress.leaveLane(target)
+	if way == replica.ByMove {
+		m.moved()
+		return
+	}
+	progress.copied = append(progress.copied, target)
 	if len(progress.inLanes) > 0 {
 		return
 	}

@@ -63,10 +63,10 @@
 //   - jobrecords.go, historykeeper.go: searching and erasing the records of jobs; trimming histories when disk or memory is short
 //   - scrubber.go: removing the bytes of erased jobs from the files
 //   - deadletterforwarder.go, deadlettermove.go: moving dead letters to their targets; one attempt at that
-//   - deadletterturns.go, deadletterlanes.go: the turns of their queues; copying them to other replicas, in windows
+//   - deadletterturns.go, deadletterlanes.go: the turns of their queues; their windows to other replicas and to limited queues
 //   - deadletterreplay.go, deadletterreplaycopy.go: moving them back; to another replica
 //   - transfers.go: the way of dead letters, replays and runs of schedules to another replica
-//   - fulltargets.go: the dead letters, and the due messages of delayed exchanges, that wait for a full queue in their replica
+//   - fulltargets.go: logging the full queues for which they wait
 //   - deadletterorder.go, deadletterlog.go: their order after downtime; logging them
 //   - scheduler.go, schedulewait.go: running schedules; holding them back after a start
 //   - schedulecontrol.go, scheduleoverlap.go: pausing a schedule; skipping its runs while its last job is unfinished

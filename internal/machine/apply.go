@@ -149,8 +149,8 @@ func (m *Machine) Apply(ref logapi.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		res.Answer, out = m.reconcile(m.draftOf(cmd), out)
 	case model.CmdRemove:
 		res.Answer, out = m.remove(m.draftOf(cmd), out)
-	case model.CmdMove:
-		res, out = m.move(ref, len(cmd), &r, out)
+	case model.CmdMove, model.CmdNextMove:
+		res, out = m.move(kind, ref, len(cmd), &r, out)
 	case model.CmdBlockedEnqueue:
 		res, out = m.blockedEnqueue(ref, len(cmd), &r, out)
 	case model.CmdForwarded:

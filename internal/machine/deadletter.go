@@ -139,14 +139,23 @@ func (q *Queue) dyingMessage(seq uint64) (dying, bool) {
 	return btree.Get(q.dying, dying{Entry: Entry{Seq: seq}})
 }
 
-// move carries out a CmdMove, which enqueues a dead letter and removes it from its source in one step. It does nothing if the message is no
-// longer dying, because an earlier command has moved it. If a target has no room, the message stays in its source (moveToSome).
-func (m *Machine) move(ref logapi.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
-	source, seq := m.queue(model.QueueID(r.Uvarint())), r.Uvarint()
-	mustDecode(model.CmdMove, r.Err())
+// move carries out a CmdMove or a CmdNextMove, which enqueues a dead letter and removes it from its source in one step. It does nothing if
+// the message is no longer dying, because an earlier command has moved it. If a target has no room, the message stays in its source
+// (moveToSome).
+func (m *Machine) move(kind model.CommandKind, ref logapi.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
+	id, seq, previous := kind.DecodeMove(r)
+	mustDecode(kind, r.Err())
+	source := m.queue(id)
 	d, dies := source.dyingMessage(seq)
 	if !dies {
 		return Applied{Answer: logapi.Answer{Code: AnswerStale}}, out
+	}
+	if kind == model.CmdNextMove {
+		targets := *r
+		targets.Count(1)
+		if target := model.QueueID(targets.Uvarint()); m.awaitsRoom(previous, target) {
+			return Applied{Answer: refusedAnswer(0, []Refusal{{Queue: target, Why: RefusedFull}})}, out
+		}
 	}
 	var refused []Refusal
 	refused, out = m.fullTargets(source, d, size, *r, out)
@@ -164,6 +173,12 @@ func (m *Machine) move(ref logapi.Ref, size int, r *wire.Reader, out []Effect) (
 		m.armAfterMove(source)
 	}
 	return res, out
+}
+
+// awaitsRoom reports whether a dead letter is still in its source, and has no copy in target.
+func (m *Machine) awaitsRoom(letter model.TransferID, target model.QueueID) bool {
+	source := m.queue(model.QueueID(letter.From))
+	return source.IsDying(letter.Which) && !slices.Contains(source.CopiesOf(letter.Which), target)
 }
 
 // AppendForwarded appends a command that drops a dying message of source, because its dead-letter queues in other logs have stored it. If

@@ -36,8 +36,18 @@ func (s *single) throughSnapshot() {
 }
 
 func (s *single) moveTo(seq uint64, targets ...model.QueueID) uint64 {
-	cmd := model.AppendTargets(model.AppendMove(nil, s.now, s.q.Def.ID, seq), targets)
-	res := s.apply(model.AppendMessage(cmd, &model.Message{}, model.MessageID{}, []model.Death{{Queue: "q"}}))
+	return s.applyMove(model.AppendMove(nil, s.now, s.q.Def.ID, seq), targets)
+}
+
+func (s *single) moveBehind(previous, seq uint64, targets ...model.QueueID) uint64 {
+	id := s.q.Def.ID
+	return s.applyMove(model.AppendNextMove(nil, s.now, model.DeadLetterTransfer(id, seq), model.DeadLetterTransfer(id, previous)), targets)
+}
+
+func (s *single) applyMove(start []byte, targets []model.QueueID) uint64 {
+	cmd := model.AppendMessage(model.AppendTargets(start, targets), &model.Message{}, model.MessageID{}, []model.Death{{Queue: "q"}})
+	require.NoError(s.t, new(model.Envelope).Find(cmd))
+	res := s.apply(cmd)
 	s.throughSnapshot()
 	return res.Answer.Code
 }
@@ -67,6 +77,22 @@ func TestMoveWithMoreTargetsKeepsTheMessage(t *testing.T) {
 	s.apply(model.Change{Queue: s.q.Def.ID, Position: s.q.DyingPosition(2), What: model.ChangeCancel}.AppendTo(nil, s.now))
 	s.throughSnapshot()
 	require.Equal(t, []int{0, 1, 1}, s.sizes())
+}
+
+func TestNextMoveOvertakesNone(t *testing.T) {
+	s := withFullTarget(t, RulesSafeDefaults)
+	s.enqueue(0)
+	require.Equal(t, AnswerFull, s.moveBehind(1, 2, fullTarget))
+	s.apply(AppendPurge(nil, s.now, fullTarget))
+	require.Equal(t, AnswerFull, s.moveBehind(2, 3, fullTarget), "it would fit")
+	require.Equal(t, []int{2, 0, 0}, s.sizes())
+
+	require.Equal(t, AnswerFull, s.moveBehind(1, 2, roomyTarget, MoreTargets))
+	require.Equal(t, AnswerFull, s.moveBehind(2, 3, fullTarget), "the copy is in another queue")
+	require.Equal(t, AnswerOK, s.moveBehind(2, 3, roomyTarget))
+	require.Equal(t, AnswerStale, s.moveBehind(2, 3, roomyTarget))
+	require.Equal(t, AnswerOK, s.moveBehind(1, 2, fullTarget))
+	require.Equal(t, []int{0, 2, 1}, s.sizes())
 }
 
 func TestEarlierRulesMoveToAllOrNone(t *testing.T) {

@@ -241,8 +241,8 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref logapi.Ref, cmd [
 	case model.CmdTransfer, model.CmdNextTransfer:
 		c, _ := kind.DecodeTransfer(&r)
 		from = transferOrigin(c)
-	case model.CmdMove:
-		source, seq := model.QueueID(r.Uvarint()), r.Uvarint()
+	case model.CmdMove, model.CmdNextMove:
+		source, seq, _ := kind.DecodeMove(&r)
 		if targets := r; slices.Contains(model.DecodeTargets(&targets), MoreTargets) {
 			break
 		}

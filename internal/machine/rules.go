@@ -90,7 +90,7 @@ const (
 	//   - The first machine keeps the time of the last erasure (jobhistory.go).
 	//   - The publish of a handler may exceed the limits of a queue with Block (maxlength.go, transaction.go).
 	//   - A queue for unique messages does not record the stamp of an outbox's row that it drops (publish.go).
-	//   - A queue keeps the order of its deaths (deathorder.go), and all replicas know CmdNextTransfer (receipts.go).
+	//   - A queue keeps the order of its deaths (deathorder.go), and all replicas know CmdNextTransfer and CmdNextMove.
 	RulesSafeDefaults
 
 	// RulesBaseline is the lowest version under which a broker takes calls. Lower versions only replay old logs.

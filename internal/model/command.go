@@ -92,6 +92,7 @@ const (
 	CmdRest CommandKind = 65 // put a job of an unknown kind to rest, or wake such jobs
 
 	CmdNextTransfer CommandKind = 66 // a CmdTransfer that must not overtake another
+	CmdNextMove     CommandKind = 67 // a CmdMove that must not overtake another
 )
 
 // CommandHeader is the length of the kind and the time, with which every command begins.
@@ -141,4 +142,22 @@ func AppendMove(dst []byte, at Instant, source QueueID, seq uint64) []byte {
 	dst = AppendHeader(dst, CmdMove, at)
 	dst = wire.AppendUvarint(dst, uint64(source))
 	return wire.AppendUvarint(dst, seq)
+}
+
+// AppendNextMove is AppendMove for a dead letter that must not overtake another: its queue and seq, and those of the other. Its first
+// target refuses it while the other is dying and has no copy there. It needs machine.RulesSafeDefaults.
+func AppendNextMove(dst []byte, at Instant, letter, previous TransferID) []byte {
+	dst = AppendHeader(dst, CmdNextMove, at)
+	dst = wire.AppendUvarint(wire.AppendUvarint(dst, letter.From), letter.Which)
+	return wire.AppendUvarint(wire.AppendUvarint(dst, previous.From), previous.Which)
+}
+
+// DecodeMove reads what a CmdMove or a CmdNextMove has before its targets. Only the latter has previous.
+func (k CommandKind) DecodeMove(r *wire.Reader) (source QueueID, seq uint64, previous TransferID) {
+	source = QueueID(r.Uvarint())
+	seq = r.Uvarint()
+	if k == CmdNextMove {
+		previous = DeadLetterTransfer(QueueID(r.Uvarint()), r.Uvarint())
+	}
+	return source, seq, previous
 }

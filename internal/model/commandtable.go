@@ -102,6 +102,7 @@ var commands = [1 << 8]commandTraits{
 	CmdCutOff:          {repair: RepairNever},
 	CmdRest:            {repair: RepairSkips},
 	CmdNextTransfer:    {repair: RepairEnqueues, messages: oneMessage},
+	CmdNextMove:        {repair: RepairEnqueues, messages: oneMessage},
 }
 
 // HoldsMessage reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.
@@ -125,9 +126,8 @@ func (k CommandKind) SkipToTargets(r *wire.Reader) {
 	//exhaustive:ignore
 	switch k {
 	case CmdEnqueue:
-	case CmdMove:
-		r.Uvarint()
-		r.Uvarint()
+	case CmdMove, CmdNextMove:
+		k.DecodeMove(r)
 	case CmdChange:
 		if c := DecodeChange(r); !c.What.HasMessage() {
 			r.Fail()

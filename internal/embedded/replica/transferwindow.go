@@ -10,12 +10,14 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Transfer is a message on its way to a queue of another replica: a dead letter, a replayed one, or the message of a schedule's run.
+// Transfer is a message on its way to a queue of another replica: a dead letter, a replayed one, or the message of a schedule's run. It may
+// also be a dead letter that moves within its replica.
 type Transfer struct {
 	Source  *Replica
 	ID      model.TransferID
 	Queue   model.QueueID
 	Message []byte // encoded
+	Way     Way
 
 	// Store sets the outcome. The answer is that of an enqueue, and is valid if Err is nil.
 	Answer logapi.Answer
@@ -25,6 +27,19 @@ type Transfer struct {
 	call *commandlog.PendingCall
 }
 
+// Way is the kind of command that stores a Transfer. A move needs no receipt, since its source is in the same machine.
+type Way byte
+
+// The values of Way.
+const (
+	// ByCopy leaves the source as it is.
+	ByCopy Way = iota
+	// ByMove removes the dead letter from its source in the same step.
+	ByMove
+	// ByPartialMove leaves the dead letter in its source for further targets, and notes the copy there.
+	ByPartialMove
+)
+
 // Stored reports whether the queue has the message.
 func (x *Transfer) Stored() bool { return x.Err == nil && x.Answer.Code == machine.AnswerOK }
 
@@ -33,6 +48,9 @@ func (x *Transfer) Failed() bool { return x.Err != nil && x.Err != ErrNotPending
 
 // durability lets a disk that is low on space take a dead letter. Otherwise rejected messages would keep it full.
 func (x *Transfer) durability() commandlog.Durability {
+	if x.Way != ByCopy {
+		return commandlog.DurablyEarlyEvenIfLow
+	}
 	if x.ID.IsDeadLetter() {
 		return commandlog.DurablyEvenIfLow
 	}
@@ -49,9 +67,12 @@ func (x *Transfer) receipt() model.Receipt {
 // A transfer that has Failed is the last with an outcome. So is a dead letter that its queue refuses, and the queue then refuses all those
 // behind it too. The dead letters of a window must therefore have one queue. More than one of them needs machine.RulesSafeDefaults.
 //
-// In a cluster whose nodes all take calls, Store is idempotent, whichever node repeats it. Elsewhere a repeat stores a duplicate, so only
-// one transfer is in doubt at a time.
+// A window has either copies or moves. Store is idempotent for moves, and in a cluster whose nodes all take calls, whichever node repeats
+// it. Elsewhere a repeat stores a duplicate, so only one transfer is in doubt at a time.
 func (t *Transfers) Store(ctx context.Context, window []Transfer) (done int) {
+	if window[0].Way != ByCopy {
+		return t.proposeAndWait(ctx, window)
+	}
 	if i := slices.IndexFunc(window, func(x Transfer) bool { return !x.Source.Transfers.hasReceipts() }); i >= 0 {
 		window = window[:max(i, 1)]
 	}
@@ -86,11 +107,18 @@ func (t *Transfers) attempt(ctx context.Context, window []Transfer) (done int) {
 		first.Err = err
 		return 1
 	}
+	return t.proposeAndWait(ctx, window)
+}
+
+func (t *Transfers) proposeAndWait(ctx context.Context, window []Transfer) (done int) {
 	window = window[:t.propose(ctx, window)]
 	for i := range window {
 		x := &window[i]
 		if x.call != nil {
 			x.Answer, _, x.Err = t.log.WaitUnlessStalled(x.call)
+		}
+		if x.Way != ByCopy && x.Err == nil {
+			x.restateMove()
 		}
 		refused := x.Err == nil && !x.Stored()
 		if x.Failed() || refused && (x.ID.IsDeadLetter() || x.Answer.Code == machine.AnswerStale) {
@@ -98,6 +126,25 @@ func (t *Transfers) attempt(ctx context.Context, window []Transfer) (done int) {
 		}
 	}
 	return len(window)
+}
+
+// restateMove turns the answer to a move into the outcome that a copy would have had.
+func (x *Transfer) restateMove() {
+	if x.Answer.Code == machine.AnswerStale {
+		x.Err = ErrNotPending
+	}
+	if x.Answer.Code != machine.AnswerFull {
+		return
+	}
+	taken, refused, err := machine.DecodeRefused(x.Answer.Data)
+	switch {
+	case err != nil:
+		x.Err = err
+	case taken > 0: // only machine.MoreTargets has refused it
+		x.Answer = logapi.Answer{Code: machine.AnswerOK}
+	case !slices.ContainsFunc(refused, func(no machine.Refusal) bool { return no.Queue == x.Queue }):
+		x.Answer = logapi.Answer{Code: machine.AnswerGone}
+	}
 }
 
 // lookUpWindow asks each source once which of its transfers are pending. It clears the outcomes of those, and gives ErrNotPending to the
@@ -143,7 +190,7 @@ func (t *Transfers) propose(ctx context.Context, window []Transfer) int {
 			continue
 		case stalled: // otherwise each retry would leave more copies waiting for the group
 			x.Err = commandlog.ErrStalled
-		case x.seen == 0:
+		case x.seen == 0 && x.Way == ByCopy:
 			x.Answer.Code = machine.AnswerStale
 		default:
 			x.call, x.Err = t.log.Begin(ctx, x.durability(), x.encoder(previous))
@@ -161,11 +208,25 @@ func (t *Transfers) propose(ctx context.Context, window []Transfer) int {
 // encoder encodes the command for x. previous is the transfer that it must not overtake, or nil.
 func (x *Transfer) encoder(previous *Transfer) commandlog.Encoder {
 	return func(dst []byte, at model.Instant) []byte {
-		if previous == nil {
-			return append(machine.AppendTransfer(dst, at, x.receipt()), x.Message...)
+		switch {
+		case x.Way == ByCopy && previous == nil:
+			dst = machine.AppendTransfer(dst, at, x.receipt())
+		case x.Way == ByCopy:
+			dst = machine.AppendNextTransfer(dst, at, x.receipt(), previous.receipt())
+		case previous == nil:
+			dst = x.appendMoveTargets(model.AppendMove(dst, at, model.QueueID(x.ID.From), x.ID.Which))
+		default:
+			dst = x.appendMoveTargets(model.AppendNextMove(dst, at, x.ID, previous.ID))
 		}
-		return append(machine.AppendNextTransfer(dst, at, x.receipt(), previous.receipt()), x.Message...)
+		return append(dst, x.Message...)
 	}
+}
+
+func (x *Transfer) appendMoveTargets(dst []byte) []byte {
+	if x.Way == ByPartialMove {
+		return model.AppendTargets(dst, []model.QueueID{x.Queue, machine.MoreTargets})
+	}
+	return model.AppendTargets(dst, []model.QueueID{x.Queue})
 }
 
 // hasReceipts reports whether the transfers from this replica are idempotent.

@@ -33,6 +33,7 @@ var cases = []func(*callers){
 
 	// deadletters.go
 	fullTargetHoldsUpNoOther,
+	fullTargetKeepsTheOrder,
 	cycleOfEvictionsIsDropped,
 	unroutableIsDroppedOnRequest,
 	deadLetterByKeyIsFoundEverywhere,

@@ -35,12 +35,33 @@ func fullTargetHoldsUpNoOther(c *callers) {
 			got = append(got, string(d.Body))
 			require.NoError(c, d.AckSync(c.ctx))
 		}
-		require.ElementsMatch(c, want, got, full)
+		require.Equal(c, want, got, full)
 	}
 	c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Dying == 0 && s.Dead == n })
 	for _, target := range []string{c.r, audit, archive} {
 		require.EqualValues(c, n, c.awaitStats(target, func(s bourse.QueueStats) bool { return s.Acked == n }).Enqueued, target)
 	}
+}
+
+// fullTargetKeepsTheOrder has a target in the log of its source. Large and small dead letters alternate, so it has room for the one after
+// that which it refuses.
+func fullTargetKeepsTheOrder(c *callers) {
+	const n = 24
+	c.declare(bourse.Queue{Name: c.q, TTL: bourse.NoWait, DeadLetter: bourse.DeadLetter{RoutingKey: c.r}, AtomicSet: c.q},
+		bourse.Queue{Name: c.r, MaxBytes: 5000, AtomicSet: c.q})
+	var batch []bourse.Message
+	for i := range n {
+		batch = append(batch, bourse.Message{RoutingKey: c.q, ID: strconv.Itoa(i), Body: make([]byte, i%2*1000)})
+	}
+	require.NoError(c, c.next().PublishBatch(c.ctx, batch))
+	c.awaitStats(c.r, func(s bourse.QueueStats) bool { return s.Ready >= n/4 })
+	for _, m := range batch {
+		d := c.await(c.r)
+		require.Equal(c, m.ID, d.ID)
+		require.NoError(c, d.Ack())
+	}
+	c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Dying == 0 })
+	require.EqualValues(c, n, c.awaitStats(c.r, func(s bourse.QueueStats) bool { return s.Acked == n }).Enqueued)
 }
 
 func cycleOfEvictionsIsDropped(c *callers) {

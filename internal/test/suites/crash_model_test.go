@@ -123,7 +123,7 @@ func (h *crashHistory) record(cmd []byte, ref logapi.Ref, m *machine.Machine) {
 	h.last[state] = h.states
 	switch model.CommandKind(cmd[0]) {
 	case model.CmdEnqueue, model.CmdMove, model.CmdDeclare, model.CmdRemove, model.CmdPurge, model.CmdUpdate,
-		model.CmdTransaction:
+		model.CmdTransaction, model.CmdNextMove:
 		h.awaited = append(h.awaited, awaitedState{ref, h.states})
 	case model.CmdSettle:
 		if h.syncing == settlementOf(cmd, m) {

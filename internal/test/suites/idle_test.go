@@ -261,7 +261,7 @@ func TestIdleCommands(t *testing.T) {
 	for _, kind := range commandKinds() {
 		switch model.CommandKind(kind) { //nolint:exhaustive // these are for clusters, or come once in a session
 		case model.CmdLead, model.CmdMember, model.CmdDropSession, model.CmdPrepare, model.CmdPlace, model.CmdTransfer,
-			model.CmdSkipNumbers, model.CmdCutOff, model.CmdRest, model.CmdNextTransfer,
+			model.CmdSkipNumbers, model.CmdCutOff, model.CmdRest, model.CmdNextTransfer, model.CmdNextMove,
 			model.CmdDeadlines, model.CmdForget, model.CmdPace, model.CmdRules, model.CmdSeal, model.CmdRemoveSealed, model.CmdUnseal,
 			model.CmdFlowAdd, model.CmdFlow, model.CmdEventBatch, model.CmdProgress,
 			model.CmdRecord, model.CmdContinue, model.CmdSignal, model.CmdDurableQueue, model.CmdFlowRecovery, model.CmdLocalEvents,

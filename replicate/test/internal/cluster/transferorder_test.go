@@ -175,7 +175,7 @@ func (b *burst) othersGoOn() {
 
 func isTransfer(cmd []byte) bool {
 	kind := model.CommandKind(cmd[0])
-	return kind == model.CmdTransfer || kind == model.CmdNextTransfer
+	return slices.Contains([]model.CommandKind{model.CmdTransfer, model.CmdNextTransfer, model.CmdMove, model.CmdNextMove}, kind)
 }
 
 // holdTransfer holds up the n-th transfer from now on, and with it the goroutine that proposes it.
@@ -211,6 +211,16 @@ func TestTransfersArriveOnceAndInOrder(t *testing.T) {
 			simulateCase(t, kind+"/"+fault, func(t *testing.T) { newBurst(t, nil).run(kind, fault) })
 		}
 	}
+}
+
+// A target in the Raft group of its source refuses dead letters while the leader changes.
+func TestMovesArriveOnceAndInOrder(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBurst(t, nil)
+		b.ok(b.next().Delete(b.ctx, bourse.Queue{Name: "target"}))
+		b.declare(bourse.Queue{Name: "target", MaxBytes: burstSize * 250, AtomicSet: "sources"})
+		b.run("rejected", "the source's leader changes")
+	})
 }
 
 func (b *burst) run(kind, fault string) {
