@@ -111,6 +111,12 @@ func (l *lease) retryUntil(givesUp func(err *requestError, after time.Duration) 
 	}
 }
 
+// skipOutage takes d out of the silence. A short outage that swallows a request makes no attempt fail, so retryUntil does not see it. If
+// it started the silence anew, a store that loses a request now and then would keep a dead owner in place.
+func (l *lease) skipOutage(d time.Duration) {
+	l.since = earliest(l.since.Add(d), l.client.system.Time())
+}
+
 // isOver reports whether the last entry is so old that nobody relies on it.
 func (l *lease) isOver() bool {
 	ticks := time.Duration(silentTicks)
@@ -140,8 +146,10 @@ func readValid[T any](read func() (T, error)) (T, error) {
 
 // read returns errMissing if there is no such entry.
 func (l *lease) read(ctx context.Context, number uint64) (entry, error) {
+	t := timingOf(0)
+	t.overtaken = l.skipOutage
 	e, err := readValid(func() (entry, error) {
-		data, err := l.client.readWith(ctx, entryName(number), timingOf(0))
+		data, err := l.client.readWith(ctx, entryName(number), t)
 		if err != nil {
 			return entry{}, err
 		}

@@ -128,7 +128,7 @@ func (c client) race(ctx context.Context, listed []string) (twoWon bool, err err
 		name := fmt.Sprintf("%s%x-%016x", racePrefix, now.Unix(), randomID())
 		garbage = append(garbage, name)
 		var wins atomic.Int32
-		t := timing{timeout: 2 * requestTimeout, again: 2 * hedgeAfter} // Some stores take seconds to decide a race.
+		t := timing{timeout: 2 * requestTimeout, again: repeatEvery}
 		_, err = repeat(ctx, c, "create "+name, t, func(ctx context.Context) (none struct{}, _ error) {
 			return none, c.createAtOnce(ctx, name, &wins)
 		})
@@ -143,6 +143,10 @@ func (c client) race(ctx context.Context, listed []string) (twoWon bool, err err
 // createAtOnce sends several writes for one name, and counts those that have created it. It fails only if all fail, because stores answer
 // such a conflict with errors of their own, such as 409 and 429.
 func (c client) createAtOnce(ctx context.Context, name string, wins *atomic.Int32) (err error) {
+	if wins.Load() > 0 { // Some stores take seconds to answer the losers of an earlier attempt, and more writes would add to that.
+		c.sleep(ctx, hedgeAfter)
+		return ctx.Err()
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	failures := make(chan *requestError, racers)

@@ -32,6 +32,8 @@ type timing struct {
 	large   bool          // only the first attempt does
 	// With slow, an attempt outlasts its timeout for as long as the store answers reads. It calls slow when it does.
 	slow func()
+	// overtaken, if not nil, gets the time of a request whose answer is not that of its first attempt.
+	overtaken func(time.Duration)
 }
 
 func timingOf(size int) timing {
@@ -129,6 +131,9 @@ func repeat[T any](ctx context.Context, c client, what string, t timing, f func(
 		}
 		stop()
 		if a.number != 0 && a.err == nil {
+			if a.number > 1 && t.overtaken != nil {
+				t.overtaken(c.system.Time().Sub(began))
+			}
 			return a.value, nil
 		}
 		if a.number == 0 || ctx.Err() != nil {

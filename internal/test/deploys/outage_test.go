@@ -97,7 +97,7 @@ func TestOutages(t *testing.T) {
 // The outage hits both instances at each step of a deploy, which then needs no restart, and only the time that it had left.
 func TestAShortOutageDuringADeploy(t *testing.T) {
 	const deployTime = 6 * time.Second
-	step := time.Duration(testenv.Size(470, 50)) * time.Millisecond
+	step := time.Duration(testenv.Size(490, 50)) * time.Millisecond
 	for at := step; at < deployTime; at += step {
 		t.Run(fmt.Sprint("at=", at), func(t *testing.T) {
 			simulate(t, readme, func(w *world) {

@@ -38,6 +38,10 @@ var traps = []struct{ name, file, right, wrong, test, found string }{
 		"if ends || after >= l.tick {", "if false {", "AnOutageOfTheStore", "should have 2 item",
 	},
 	{
+		"a swallowed read counts as silence", "internal/offsite/lease.go",
+		"t.overtaken = l.skipOutage", "", "AShortOutage", "3 instances have started",
+	},
+	{
 		"a crash leaves no trace", "internal/localengine/offsite.go",
 		"if uploader.FollowsCrash() {", "if false {", "AJobThatEnds", "the crashes do not count",
 	},
@@ -50,12 +54,16 @@ var traps = []struct{ name, file, right, wrong, test, found string }{
 		"s.next = now.Add(s.again)", "s.next = now.Add(time.Minute)", "Outages", "does not serve within",
 	},
 	{
+		"a swallowed race is repeated late", "internal/offsite/probe.go",
+		"again: repeatEvery}", "again: 3 * repeatEvery}", "AStartOutlasts", "new is ready",
+	},
+	{
 		"a start ignores the heartbeat", "internal/offsite/heartbeat.go",
 		"return s.watches, nil", "return false, nil", "ASecondInstance", "the second instance fails",
 	},
 	{
 		"a virtual host ignores the heartbeat", "internal/offsite/heartbeat.go",
-		"return s.watches || !cleared, nil", "return s.watches && cleared, nil", "ASecondInstance", "the second instance has written",
+		"return s.watches || !cleared, nil", "return s.watches && cleared, nil", "ASecondInstance", "second instance (has written|fails)",
 	},
 	{
 		"a refused start claims", "internal/offsite/claim.go",

@@ -32,6 +32,20 @@ func TestVirtualHostsDoNotTestTheStoreDuringAHandover(t *testing.T) {
 	})
 }
 
+func TestAStartOutlastsAnOutageDuringItsTestOfTheStore(t *testing.T) {
+	simulate(t, readme, func(w *world) {
+		back := time.Now().Add(shortOutage - 100*time.Millisecond)
+		w.rule = func(r buckettest.Request) buckettest.Fate {
+			if r.Is(buckettest.Create, "probes/race-") && time.Now().Before(back) {
+				return buckettest.Fate{Fault: buckettest.Hangs}
+			}
+			return buckettest.Fate{Takes: requestTime}
+		}
+		w.awaitReady(w.deploy("new", release{}), time.Until(back)+resumeTime)
+		require.Len(w.t, w.started(), 1)
+	})
+}
+
 func TestAnInterruptedStartSaysWhatItHasWaitedFor(t *testing.T) {
 	simulate(t, readme, func(w *world) {
 		w.rule = buckettest.Always(buckettest.Fate{}) // So the interruption meets no request.

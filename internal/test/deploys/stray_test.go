@@ -6,6 +6,7 @@ package deploys
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -24,13 +25,14 @@ func (w *world) runStray(dir string) {
 	in := w.makeInstance(&replica{release: release{noWait: true, dir: dir}, name: "stray", ctx: w.ctx, stray: true}, 1, new(storage.MemFS))
 	result := make(chan error, 1)
 	w.running.Go(func() { result <- w.program.main(in) })
-	hasFailed := func() bool {
-		role := in.role()
-		return len(result) > 0 || role.open && !role.live
-	}
+	// Each virtual host has a chain of its own, so one may find a later state there while another still waits for a sign of life.
+	serves := func(host string) bool { return in.broker(host) == nil || in.broker(host).Health().Live }
+	hasFailed := func() bool { return len(result) > 0 || !slices.ContainsFunc(w.program.hosts, serves) }
 	w.must(leaseTime, "the second instance fails", hasFailed)
 	if w.program.name == serve.name && len(result) == 0 { // It ends only by its probe.
-		require.ErrorIs(w.t, in.broker(mainHost).Declare(w.ctx, bourse.Queue{Name: "more"}), bourse.ErrForeignDir)
+		for _, host := range w.program.hosts {
+			require.ErrorIs(w.t, in.broker(host).Declare(w.ctx, bourse.Queue{Name: "more"}), bourse.ErrForeignDir)
+		}
 		time.Sleep(time.Minute) // No virtual host may claim its chain later.
 		in.stop()
 		<-result
@@ -49,7 +51,7 @@ func TestASecondInstanceWithoutWait(t *testing.T) {
 	for p, program := range programs {
 		for cell := range 8 {
 			noWait, copies, load := cell&1 != 0, cell&2 != 0, cell&4 != 0
-			if !isWhole && p > 0 && (load || !copies) {
+			if !isWhole && p > 0 && (!copies || load && program.name != serve.name) {
 				continue
 			}
 			t.Run(fmt.Sprintf("%s/wait=%t/copy=%t/load=%t", program.name, !noWait, copies, load), func(t *testing.T) {
