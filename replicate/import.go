@@ -38,8 +38,8 @@ var ErrNothingToImport = offline.ErrNothingToImport
 // nothing, also if the node has run since or dir is gone. So a program can call Import before each Start.
 //
 // Errors: a *bourse.InvalidError, also for a message that is too large for a cluster; ErrNothingToImport; ErrDirInUse if the single process
-// still runs; ErrForeignDir if cfg.Dir holds other data, or dir is not from a single process, or from a newer release; ErrDiskFull;
-// ErrStorage, also for a corrupt dir; ctx.Err().
+// still runs; ErrForeignDir if cfg.Dir holds other data, or dir is not from a single process, is from a newer release, or still has
+// a backup in a bucket (see bourse.Offsite); ErrDiskFull; ErrStorage, also for a corrupt dir; ctx.Err().
 func Import(ctx context.Context, cfg Config, dir string) error {
 	err := offline.CheckApart(cfg.Dir, dir)
 	if err == nil {

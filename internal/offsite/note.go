@@ -91,6 +91,15 @@ func (n *note) writesAlone(next uint64) {
 // RefuseRunWithout returns an error if the log in the directory at path has been uploaded from there. The bucket would not learn of a run
 // without it, so after the loss of the disk a start would restore a stale state by itself. A restored copy has had no run.
 func RefuseRunWithout(store *storage.Log, path string) error {
+	return refuseUploaded(store, path, "which would lack what is written without Offsite; set Options.Offsite or use serve -offsite, or")
+}
+
+// RefuseImport is RefuseRunWithout for a cluster that takes over the data.
+func RefuseImport(store *storage.Log, path string) error {
+	return refuseUploaded(store, path, "from which a later start would restore jobs that the cluster has taken over;")
+}
+
+func refuseUploaded(store *storage.Log, path, harm string) error {
 	stored, _, err := logcopy.NoteOf(store)
 	if err != nil {
 		return fmt.Errorf("read the file BUCKET: %w", err)
@@ -98,8 +107,8 @@ func RefuseRunWithout(store *storage.Log, path string) error {
 	if len(decodeNote(stored).Runs) == 0 {
 		return nil
 	}
-	return refusal("the directory has a backup in a bucket, which would lack what is written without Offsite; set Options.Offsite or use "+
-		"serve -offsite, or to give the backup up, delete its prefix in the bucket and the file %s", filepath.Join(path, "BUCKET"))
+	return refusal("the directory has a backup in a bucket, %s to give the backup up, delete its prefix in the bucket and the file %s",
+		harm, filepath.Join(path, "BUCKET"))
 }
 
 // NoteRunWithout is called after the replay of a log that is opened without a bucket. If the directory was restored from one, it records

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/offsite"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/storage"
@@ -27,7 +28,7 @@ type Source struct {
 }
 
 // Open recovers the state in dir as a broker would at the wall-clock time now, and divides its queues among Raft groups. The caller
-// holds the lock of dir. The error matches ErrForeignDir, ErrStorage or the error of ctx.
+// holds the lock of dir. The error matches ErrForeignDir, also if dir has a backup in a bucket, ErrStorage or the error of ctx.
 func Open(ctx context.Context, dir string, now model.Instant, groups topology.Grouping) (*Source, error) {
 	files := &frozenFS{FS: storage.Shadow()}
 	log, err := storage.Open(dir, storage.Options{
@@ -37,7 +38,11 @@ func Open(ctx context.Context, dir string, now model.Instant, groups topology.Gr
 	if err != nil {
 		return nil, localengine.StorageError(err)
 	}
-	m, err := replay(ctx, log)
+	var m *machine.Machine
+	err = offsite.RefuseImport(log, dir)
+	if err == nil {
+		m, err = replay(ctx, log)
+	}
 	files.frozen.Store(true)
 	if err != nil {
 		_ = log.Close()

@@ -88,7 +88,7 @@ var layout = map[string]struct {
 	}},
 	"internal/offline/split": {imports: []string{
 		"engine", "storage", "internal/model", "internal/topology", "internal/machine", "internal/errtext", "internal/wire",
-		"internal/localengine", "internal/logapi",
+		"internal/localengine", "internal/logapi", "internal/offsite",
 	}},
 	"internal/codec": {imports: []string{
 		"engine", "storage", "internal/model", "internal/route", "internal/errtext", "internal/wire", "internal/backend",

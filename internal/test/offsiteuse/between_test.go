@@ -6,6 +6,7 @@ package offsiteuse
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -74,6 +75,56 @@ func TestARepairReachesTheBucket(t *testing.T) {
 			bases := bucket.Names("base/")
 			runWith(t, onDisk(dir, bucket, true))
 			require.Equal(t, bases, bucket.Names("base/"), "one base is enough")
+		})
+	}
+}
+
+// Repair writes without the bucket, but confirms nothing. So the bucket lacks no job before the next start, and has its state afterwards.
+func TestARepairLeavesNoBackupBehind(t *testing.T) {
+	for cell := range 8 {
+		wait, closes, shortens := cell&1 != 0, cell&2 != 0, cell&4 != 0
+		t.Run(fmt.Sprintf("wait=%t/closed=%t/shorter=%t", wait, closes, shortens), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				bucket, dir := buckettest.New(), t.TempDir()
+				b := open(t, onDisk(dir, bucket, wait))
+				enqueue(t, b, "a", "b", "c", "d")
+				if closes {
+					require.NoError(t, b.Close())
+				} else {
+					time.Sleep(time.Second)
+					synctest.Wait()
+					crashed := t.TempDir()
+					copyLog(t, dir, crashed)
+					dir = crashed
+					bucket = bucket.Copy()
+				}
+				want := []string{"a", "c", "d", "e"}
+				corruptBody(t, dir, "b")
+				if shortens {
+					corruptBody(t, dir, "d")
+					want = []string{"a", "c", "e"}
+				}
+				report, err := bourse.Repair(t.Context(), dir)
+				require.NoError(t, err)
+				require.NotEmpty(t, report.Losses)
+				_, err = bourse.NewBroker(t.Context(), bourse.Options{Dir: dir})
+				require.ErrorIs(t, err, bourse.ErrForeignDir)
+				if wait || closes {
+					require.Equal(t, []string{"a", "b", "c", "d"}, restored(t, bucket))
+				}
+
+				b = open(t, onDisk(dir, bucket, wait))
+				enqueue(t, b, "e")
+				require.Equal(t, want, contents(t, b))
+				if wait {
+					require.Equal(t, want, restored(t, bucket))
+				} else {
+					_, err = bourse.NewBroker(t.Context(), withoutLease(inMemory(&storage.MemFS{}, bucket.Copy(), true)))
+					require.ErrorIs(t, err, bourse.ErrForeignDir)
+				}
+				require.NoError(t, b.Close())
+				require.Equal(t, want, restored(t, bucket))
+			})
 		})
 	}
 }

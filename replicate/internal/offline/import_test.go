@@ -6,9 +6,11 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/buckettest"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
@@ -73,6 +75,23 @@ func TestImportIsRepeatableAndRetiresItsSource(t *testing.T) {
 	c.Is(err, ErrNotConfirmed)
 	written, err := os.ReadDir(fresh.Dir)
 	c.Equal("[] <nil>", written, err)
+}
+
+func TestASourceMustGiveUpItsBucket(t *testing.T) {
+	c := testkit.Check(t)
+	source, target := newSource(c), newTarget(c)
+	b, err := bourse.NewBroker(t.Context(), bourse.Options{Dir: source, Offsite: bourse.Offsite{Bucket: buckettest.New()}})
+	c.OK(err)
+	c.OK(b.Close())
+
+	note := filepath.Join(source, "BUCKET")
+	err = Import(t.Context(), target, source)
+	c.Is(err, bourse.ErrForeignDir)
+	_, retired := retiredFor(source)
+	c.Equal("true false", strings.HasSuffix(err.Error(), "delete its prefix in the bucket and the file "+note), retired)
+
+	c.OK(os.Remove(note))
+	c.OK(Import(t.Context(), target, source))
 }
 
 func TestWrongDirectoriesAreRefused(t *testing.T) {
