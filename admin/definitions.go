@@ -55,8 +55,8 @@ func (o Omission) String() string { return definitions.Omission(o).String() }
 // publish ordinary messages with priority 4. Built-in exchanges such as amq.topic are included if something refers to them. The key of a
 // binding to a consistent-hash exchange becomes its Weight, and weights above 100 are scaled down.
 //
-// Errors: those of r, and a *bourse.InvalidError that names the place in the file, or "vhost". A binding whose exchange is not in the
-// file is such an error, since RabbitMQ's exports omit internal exchanges.
+// Errors: those of r, and a *bourse.InvalidError that names the place in the file, or "vhost". A binding that would be lost is such an
+// error, as one to a stream or to an internal exchange that RabbitMQ's export has omitted. Those of exclusive queues are only omitted.
 func ReadDefinitions(r io.Reader, vhost string) (Definitions, error) {
 	return DefinitionsOptions{VHost: vhost}.Read(r)
 }

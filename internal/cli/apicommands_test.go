@@ -32,6 +32,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/test/admintest"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
@@ -247,7 +248,7 @@ func TestNoDirectoryByATypo(t *testing.T) {
 		for _, args := range []string{"publish q x", "pause q", "purge -all q", "cancel -all q", "replay -all", "top", "tail q", "find x"} {
 			testBroker{t: t, dir: dir}.fails("not the directory of a broker", strings.Fields(args)...)
 		}
-		status, _, errs := bourseOn("definitions", "import", "-vhost", "shop", rabbitFile, dir)
+		status, _, errs := bourseOn("definitions", "import", "-vhost", "shop", importableExport(t), dir)
 		require.Equal(t, exitError, status)
 		require.Contains(t, errs, "-create makes one")
 	}
@@ -486,10 +487,17 @@ func TestTailAndTopFollow(t *testing.T) {
 	require.Len(t, column(t, closed.ok("top", "-json"), "queues"), 1)
 }
 
-var rabbitFile = filepath.Join("..", "..", "admin", "internal", "definitions", "testdata", "rabbitmq", "3.10.8", "management.json")
+// importableExport returns the path of a real RabbitMQ's export, without the bindings that an import refuses.
+func importableExport(t *testing.T) string {
+	export, err := os.ReadFile("../../admin/internal/definitions/testdata/rabbitmq/3.10.8/management.json")
+	require.NoError(t, err)
+	path := filepath.Join(t.TempDir(), "rabbit.json")
+	require.NoError(t, os.WriteFile(path, admintest.WithoutLostRoutes(t, export), 0o600))
+	return path
+}
 
 func TestDefinitions(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "new")
+	dir, rabbitFile := filepath.Join(t.TempDir(), "new"), importableExport(t)
 	tool := func(want int, args ...string) string {
 		t.Helper()
 		status, out, errs := bourseOn(append([]string{"definitions"}, args...)...)

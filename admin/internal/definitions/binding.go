@@ -50,7 +50,7 @@ func (c *importer) binding(t table) {
 		return
 	}
 	if !exists {
-		c.lacksEnd(t, name, typ, target)
+		c.lacksEnd(t, name, bindingEnd{typ, target})
 		return
 	}
 	if inFile || !c.hasExchange(b.Exchange) {
@@ -58,21 +58,11 @@ func (c *importer) binding(t table) {
 	}
 	kind, ok := c.kind(b.Exchange)
 	if !ok {
-		c.lacksEnd(t, name, "exchange", b.Exchange)
+		c.lacksEnd(t, name, bindingEnd{"exchange", b.Exchange})
 		return
 	}
 	c.unknownFields("binding", name, t, "source", "vhost", "destination", "destination_type", "routing_key", "arguments", exactField)
-	if _, sourceInFile := c.kinds[b.Exchange]; sourceInFile && inFile {
-		c.addBinding(t, b, kind)
-		return
-	}
-	// An invalid binding to an object that only the broker has is merely omitted, because the same file imports into an empty broker
-	// without an error.
-	before := len(c.bindings)
-	if err := c.try(func() { c.addBinding(t, b, kind) }); err != nil {
-		c.bindings = c.bindings[:before]
-		c.omit("binding", name, "", "left out: %s", strings.TrimPrefix(err.Error(), "bourse: "))
-	}
+	c.addBinding(t, b, kind)
 }
 
 // addBinding completes b for an exchange of the given kind.
@@ -93,7 +83,8 @@ func (c *importer) addBinding(t table, b bourse.Binding, kind bourse.ExchangeKin
 			value, ok = decodeOpaque(arguments.values[key])
 		}
 		if !ok {
-			c.omit("binding", name, "", "left out: %.255q is a list, a table or too large a number, which no header can be", key)
+			c.err = cmp.Or(c.err, invalid(t.path, "matches %.255q with a list, a table or too large a number: remove that argument or "+
+				"the binding; an import with the option amqp accepts lists and tables", key))
 			return
 		}
 		if b.Headers == nil {
@@ -112,7 +103,7 @@ func (c *importer) addBinding(t table, b bourse.Binding, kind bourse.ExchangeKin
 		weight = int(n)
 	}
 	if err := routing.Binding(b).Validate(); err != nil {
-		c.omit("binding", name, "", "left out: %s %s", err.Field, err.Reason)
+		c.err = cmp.Or(c.err, invalid(t.path, "is invalid, so correct or remove it: %s %s", err.Field, err.Reason))
 		return
 	}
 	b.Weight = weight

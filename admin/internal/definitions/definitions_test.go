@@ -100,9 +100,17 @@ func TestDefinitionsOfRealNodes(t *testing.T) {
 	}
 }
 
-// withInternalExchange requires that an export of rabbitmqctl is refused, and adds what the error asks for.
+// withoutLostRoutes requires that an export is refused, and removes what the errors ask for.
+func withoutLostRoutes(t *testing.T, file []byte) []byte {
+	_, err := readHost(bytes.NewReader(file), "shop")
+	require.ErrorContains(t, err, "remove")
+	return admintest.WithoutLostRoutes(t, file)
+}
+
+// withInternalExchange is withoutLostRoutes for an export of rabbitmqctl, which also needs an addition.
 func withInternalExchange(t *testing.T, file []byte) []byte {
 	const entry = `{"name": "inner", "vhost": "shop", "durable": true, "internal": true, "type": `
+	file = withoutLostRoutes(t, file)
 	_, err := readHost(bytes.NewReader(file), "shop")
 	require.ErrorContains(t, err, "add "+entry)
 	return bytes.Replace(file, []byte(`"exchanges":[`), []byte(`"exchanges":[`+entry+`"fanout"},`), 1)
@@ -126,8 +134,8 @@ func checkRabbitFiles(t *testing.T, dir, version string) {
 		"exchange passing durable", "exchange passing auto_delete", "queue mail expires",
 		"queue mail max-length-bytes", "queue mail x-owner", "queue mail x-queue-mode", "queue events", "queue session durable",
 		"queue session x-single-active-consumer",
-		"queue bourse.mine", "queues delivery-limit", "binding orders -> mail (order.#) note", "binding orders -> events (order.#)",
-		"binding documents -> trail", "binding lottery -> lost", "policy short pattern", "policy urgent pattern", "policy retries pattern",
+		"queue bourse.mine", "queues delivery-limit", "binding orders -> mail (order.#) note",
+		"policy short pattern", "policy urgent pattern", "policy retries pattern",
 		"policy lazy pattern", "policy lazy queue-mode", "policy fallback pattern", "policy unused", "operator policy cap pattern",
 		"parameter other federation-upstream", "parameter limits vhost-limits", "user guest", "user billing", "permission guest",
 		"permission billing", "topic permission billing", "vhost /", "vhost empty", "vhost shop limits",
@@ -153,9 +161,9 @@ func checkRabbitFiles(t *testing.T, dir, version string) {
 
 	_, err := importHost(t.Context(), b, bytes.NewReader(file), "shop")
 	require.NoError(t, err, "a second time")
-	other, _ := imported(t, readFile(t, filepath.Join(dir, "management.json")), "shop")
+	other, _ := imported(t, withoutLostRoutes(t, readFile(t, filepath.Join(dir, "management.json"))), "shop")
 	require.ElementsMatch(t, inspect.Declarations(t, b), inspect.Declarations(t, other))
-	other, _ = imported(t, readFile(t, filepath.Join(dir, "shop.json")), "")
+	other, _ = imported(t, admintest.WithoutLostRoutes(t, readFile(t, filepath.Join(dir, "shop.json"))), "")
 	require.ElementsMatch(t, inspect.Declarations(t, b), inspect.Declarations(t, other))
 	root, _ := imported(t, file, "/")
 	require.Len(t, inspect.Declarations(t, root), 1)
@@ -324,7 +332,7 @@ func TestDefinitionsExported(t *testing.T) {
 // Whatever is read can be declared, exported and read again. The exceptions are a file that says two things of one name, and the
 // settings in the field "bourse", which only Declare validates.
 func FuzzDefinitions(f *testing.F) {
-	f.Add(readFile(f, "testdata/rabbitmq/3.10.8/shop.json"))
+	f.Add(admintest.WithoutLostRoutes(f, readFile(f, "testdata/rabbitmq/3.10.8/shop.json")))
 	f.Add([]byte(`{"policies":[{"name":"p","pattern":"^(?!a|[)])b|c","definition":{"expires":1}}],"queues":[{"name":"c"}]}`))
 	f.Fuzz(func(t *testing.T, file []byte) {
 		d, err := readHost(bytes.NewReader(file), "")

@@ -12,7 +12,7 @@
 //   - vhost.go: selecting the virtual host, and its default queue type
 //   - import.go: the order of an import, the broker that it is for, and dangling references
 //   - exchange.go, queue.go, binding.go: importing each kind of declaration
-//   - missingends.go: the error for a binding whose exchange or queue is not in the file
+//   - missingends.go: the error for a binding whose exchange or queue is not imported
 //   - arguments.go: the arguments and policies of a queue, as the input of package amqpargs
 //   - reduce.go: what a queue does without if it exists already, or is not for AMQP clients
 //   - opaque.go: lists and tables in the arguments of bindings

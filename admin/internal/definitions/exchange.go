@@ -55,6 +55,7 @@ func (c *importer) exchange(t table) {
 	}
 	if err := routing.ValidateExchangeName("its name", name); err != nil {
 		c.omit("exchange", name, "", "left out: %s %s", err.Field, err.Reason)
+		c.remedies[bindingEnd{"exchange", name}] = remedyName
 		return
 	}
 	delayed := typ == amqpnote.Delayed
@@ -64,6 +65,7 @@ func (c *importer) exchange(t table) {
 	kind := slices.Index(rabbitTypes[:], typ)
 	if kind < 0 {
 		c.omit("exchange", name, "", "left out: there is no exchange of type %.255q", typ)
+		c.remedies[bindingEnd{"exchange", name}] = remedyExchangeType
 		return
 	}
 	e, s := bourse.Exchange{Name: name, Kind: bourse.ExchangeKind(kind)}, c.settings("exchange", name, arguments)

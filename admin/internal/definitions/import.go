@@ -29,8 +29,9 @@ type importer struct {
 	isQueue        map[string]bool
 	namedQueues    map[string]bool // in the file, imported or not
 	bindings       []bourse.Binding
-	forServer      bool               // the bindings are for a server's AMQP clients
-	hashBound      map[[3]string]bool // the source and target of each binding of a ConsistentHash exchange
+	forServer      bool                  // the bindings are for a server's AMQP clients
+	hashBound      map[[3]string]bool    // the source and target of each binding of a ConsistentHash exchange
+	remedies       map[bindingEnd]string // for the entries that are left out, unless they belong to one client or to RabbitMQ
 	missingEnds    missingEnds
 	unlimited      int // queues that have no delivery limit in RabbitMQ
 	prioritized    int // quorum queues that have priorities in RabbitMQ, and none here
@@ -139,7 +140,7 @@ func (f *File) Convert(ctx context.Context, o Options, b *bourse.Broker) (Result
 func (f *File) newImporter(vhost string, amqp bool, target targetBroker) *importer {
 	return &importer{
 		File: f, omissionList: f.omissions, target: target, vhost: vhost, kinds: map[string]bourse.ExchangeKind{},
-		isQueue:        map[string]bool{},
+		isQueue: map[string]bool{}, remedies: map[bindingEnd]string{},
 		namedExchanges: map[string]bool{}, namedQueues: map[string]bool{}, hashBound: map[[3]string]bool{}, amqp: amqp,
 	}
 }

@@ -102,9 +102,10 @@ func TestDefinitionsSmallFilesCannotGrow(t *testing.T) {
 		require.ErrorContains(t, err, "want at most 1000 keys")
 	})
 	t.Run("notes", func(t *testing.T) { // each note about an argument repeats the name of its binding
-		binding := `{"source":"amq.topic","destination":"q","destination_type":"queue","routing_key":"#` + strings.Repeat(" k", 2500) +
+		binding := `{"source":"amq.topic","destination":"q","destination_type":"queue","routing_key":"#` + strings.Repeat(" k", 120) +
 			`","arguments":{` + numbered(`"#":0`, 1000) + `}}`
-		d, _, err := readMeasured(`{"queues":[{"name":"q"}],"bindings":[` + numbered(binding, 5) + `]}`)
+		const skipped = `{"source":"amq.topic","destination":"amq.gen-1","destination_type":"queue"}`
+		d, _, err := readMeasured(`{"queues":[{"name":"q"}],"bindings":[` + numbered(binding, 60) + "," + skipped + `]}`)
 		require.NoError(t, err)
 		size := 0
 		for _, o := range d.Omissions {
@@ -113,7 +114,6 @@ func TestDefinitionsSmallFilesCannotGrow(t *testing.T) {
 		require.Less(t, size, 17<<20)
 		listed := len(d.Omissions) - 3
 		require.Equal(t, []string{"binding settings", "binding", "queues settings"}, omitted(t, d.Omissions[listed:]))
-		ofArguments := listed - listed/1001 // after those of its arguments, a binding has a note of its own
-		require.Contains(t, d.Omissions[listed].Reason, fmt.Sprint(5*1000-ofArguments, " more notes"))
+		require.Contains(t, d.Omissions[listed].Reason, fmt.Sprint(60*1000-listed, " more notes"))
 	})
 }

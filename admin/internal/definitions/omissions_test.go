@@ -127,15 +127,17 @@ func TestDefinitionsBindToWhatTheBrokerHas(t *testing.T) {
 		{"source":"match","destination":"fresh","destination_type":"queue","arguments":{"a":1}},
 		{"source":"amq.topic","destination":"old","destination_type":"queue","routing_key":"#"},
 		{"source":"hash","destination":"old","destination_type":"queue","routing_key":"3"},
-		{"source":"hash","destination":"fresh","destination_type":"queue","routing_key":"not a weight"},
-		{"source":"new","destination":"nowhere","destination_type":"queue"}]}`)
+		{"source":"new","destination":"spring.gen-x","destination_type":"queue"}]}`)
 	require.NoError(t, b.CheckContext(t.Context(),
 		bourse.Binding{Exchange: "new", Queue: "old", Key: "k"}, bourse.Binding{Exchange: "new", Destination: "match"},
 		bourse.Binding{Exchange: "match", Queue: "fresh", Headers: map[string]any{"a": 1}},
 		bourse.Binding{Exchange: "amq.topic", Queue: "old", Key: "#"}, bourse.Binding{Exchange: "hash", Queue: "old", Weight: 3},
 	))
-	require.Equal(t, []string{"binding hash -> fresh (not a weight)", "binding new -> nowhere"}, notesOf(t, d))
-	require.Contains(t, d.Omissions[1].Reason, `queue "nowhere" is neither in the file nor in the broker`)
+	require.Equal(t, []string{"binding new -> spring.gen-x"}, notesOf(t, d))
+	require.Contains(t, d.Omissions[0].Reason, `queue "spring.gen-x" is neither in the file nor in the broker`)
+	_, err := importHost(t.Context(), b, strings.NewReader(
+		`{"bindings":[{"source":"hash","destination":"old","destination_type":"queue","routing_key":"no weight"}]}`), "")
+	require.ErrorContains(t, err, "bindings[0].routing_key")
 }
 
 func TestDefinitionsLoseNoRoute(t *testing.T) {
@@ -146,24 +148,49 @@ func TestDefinitionsLoseNoRoute(t *testing.T) {
 	for i := range 100 {
 		many = append(many, binding(fmt.Sprint("x", i/2), "queue", "q"))
 	}
-	for bindings, want := range map[string]string{
-		binding("x", "queue", "q"):                  `bindings[0]: needs the exchange "x", which is neither in the file nor in the broker`,
-		binding("amq.topic", "exchange", "x"):       `add {"name": "x", "vhost": "/", "durable": true, "internal": true, "type": TYPE}`,
-		binding("amq.topic", "queue", "typo"):       `add {"name": "typo", "vhost": "/", "durable": true} to "queues"`,
-		strings.Join(many, ","):                     `likewise for ["x1" "x2" "x3" "x4" "x5" "x6" "x7" "x8" "x9"] and more`,
-		binding("amq.topic", "queue", "amq.gen-1"):  "",
-		binding("amq.rabbitmq.event", "queue", "q"): "",
-	} {
-		b := declaredBroker(t)
-		_, err := importHost(t.Context(), b, strings.NewReader(`{"queues":[{"name":"q"}],"bindings":[`+bindings+`]}`), "")
-		if want == "" {
-			require.NoError(t, err)
-			continue
-		}
-		require.ErrorIs(t, err, bourse.ErrInvalid)
-		require.ErrorContains(t, err, want)
-		require.Empty(t, inspect.Declarations(t, b))
+	matching := func(arguments string) string {
+		return `{"source":"amq.match","destination_type":"queue","destination":"q","arguments":{` + arguments + `}}`
 	}
+	const entries = `{"rabbit_version":"4.2.5","exchanges":[{"name":"lottery","type":"x-random"},{"name":"bourse.x","type":"topic"}],
+	"queues":[{"name":"q"},{"name":"log","type":"stream"},{"name":"log2","type":"stream"},{"name":"bourse.q"},
+		{"name":"mqtt","type":"rabbit_mqtt_qos0_queue","exclusive":true}],"bindings":[`
+	toQueue := func(name string) string { return binding("amq.topic", "queue", name) }
+	for _, c := range []struct{ bindings, want string }{
+		{binding("x", "queue", "q"), `bindings[0]: needs the exchange "x", which is n`},
+		{binding("amq.topic", "exchange", "x"), `add {"name": "x", "vhost": "/", "durable": true, "internal": true, "type": TYPE}`},
+		{toQueue("typo"), `add {"name": "typo", "vhost": "/", "durable": true} to "queues"`},
+		{strings.Join(many, ","), `likewise for ["x1" "x2" "x3" "x4" "x5" "x6" "x7" "x8" "x9"] and more`},
+		{toQueue("log"), `"log", which bourse cannot create as it is: give it "arguments": {"x-queue-type": "quorum"}`},
+		{toQueue("log") + "," + toQueue("typo") + "," + toQueue("log2"), `or remove its bindings; likewise for ["log2"]`},
+		{toQueue("bourse.q"), "rename it"},
+		{binding("bourse.x", "queue", "q"), "rename it"},
+		{binding("lottery", "queue", "q"), `set its "type" to direct`},
+		{binding("amq.topic", "exchange", "lottery"), `set its "type" to direct`},
+		{matching(`"x-match":"some"`), "bindings[0]: is invalid, so correct or remove it"},
+		{matching(`"x-match":"any","n":99999999999999999999`), "remove that argument"},
+		{toQueue("mqtt"), ""},
+		{toQueue("amq.gen-1"), ""},
+		{toQueue("mqtt-subscription-sensorqos0"), ""},
+		{binding("lottery", "queue", "celeryev.0b1e6c52-7c0f-4f0e-9d53-1f6a1c0de9aa"), ""},
+		{binding("amq.rabbitmq.event", "queue", "q"), ""},
+	} {
+		b, file := declaredBroker(t), entries+c.bindings+`]}`
+		_, imported := importHost(t.Context(), b, strings.NewReader(file), "")
+		_, served := definitions.ReadForServer([]byte(file), false)
+		for _, err := range []error{imported, served} {
+			if c.want == "" {
+				require.NoError(t, err)
+				continue
+			}
+			require.ErrorIs(t, err, bourse.ErrInvalid, c.bindings)
+			require.ErrorContains(t, err, c.want)
+			require.Empty(t, inspect.Declarations(t, b))
+		}
+	}
+	const remedy = `"type":"stream","arguments": {"x-queue-type": "quorum"}`
+	b := declaredBroker(t)
+	importInto(t, b, strings.Replace(entries, `"type":"stream"`, remedy, 1)+toQueue("log")+`]}`)
+	require.NoError(t, b.CheckContext(t.Context(), bourse.Binding{Exchange: "amq.topic", Queue: "log"}))
 }
 
 func TestDefinitionsDelayedRetry(t *testing.T) {

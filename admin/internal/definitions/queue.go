@@ -27,17 +27,20 @@ func (c *importer) queue(t table) {
 	c.namedQueues[name] = true
 	typ := c.queueType(t, arguments)
 	switch err := routing.ValidateOwnName("its name", name); {
+	case t.flag("exclusive", false), strings.HasPrefix(name, "amq.gen-"):
+		c.omit("queue", name, "", "left out: it belongs to one client, which declares it; see Queue.Exclusive")
+		return
 	case err != nil:
 		c.omit("queue", name, "", "left out: %s %s", err.Field, err.Reason)
+		c.remedies[bindingEnd{"queue", name}] = remedyName
 		return
 	case typ == "stream":
 		c.omit("queue", name, "", "left out: there are no streams, and a queue would give each message to one reader only")
+		c.remedies[bindingEnd{"queue", name}] = remedyQueueType
 		return
 	case typ != "classic" && typ != "quorum":
 		c.omit("queue", name, "", "left out: there is no queue of type %.255q", typ)
-		return
-	case t.flag("exclusive", false), strings.HasPrefix(name, "amq.gen-"):
-		c.omit("queue", name, "", "left out: it belongs to one client, which declares it; see Queue.Exclusive")
+		c.remedies[bindingEnd{"queue", name}] = remedyQueueType
 		return
 	}
 	s := c.settings(typ, name, arguments)

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/server/users"
+	"github.com/boursemq/bourse/internal/test/admintest"
 )
 
 func read(text string, scope Scope) (*Config, error) {
@@ -77,6 +78,9 @@ func TestRealExports(t *testing.T) {
 	for _, name := range names {
 		text, err := os.ReadFile(name)
 		require.NoError(t, err)
+		_, err = read(string(text), Scope{})
+		require.ErrorContains(t, err, "or remove its bindings")
+		text = admintest.WithoutLostRoutes(t, text)
 		if strings.HasSuffix(name, "rabbitmqctl.json") { // it lacks the internal exchange
 			const inner = `"exchanges":[{"name":"inner","vhost":"shop","type":"fanout","internal":true},`
 			text = []byte(strings.Replace(string(text), `"exchanges":[`, inner, 1))

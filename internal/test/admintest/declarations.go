@@ -1,9 +1,15 @@
 package admintest
 
 import (
+	"bytes"
+	"encoding/json"
 	"math"
+	"regexp"
 	"slices"
+	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
 )
@@ -81,4 +87,17 @@ func AsImported(ds ...bourse.Declaration) []bourse.Declaration {
 		}
 	}
 	return ds
+}
+
+// WithoutLostRoutes removes the bindings that an import refuses from an export in admin/internal/definitions/testdata/rabbitmq: those of a
+// stream and of a plugin's exchange, and one that matches a list.
+func WithoutLostRoutes(t testing.TB, export []byte) []byte {
+	var file map[string]json.RawMessage
+	var bindings []json.RawMessage
+	require.NoError(t, json.Unmarshal(export, &file))
+	require.NoError(t, json.Unmarshal(file["bindings"], &bindings))
+	lost := regexp.MustCompile(`"events"|"lottery"|"tags"`)
+	kept, err := json.Marshal(slices.DeleteFunc(bindings, func(b json.RawMessage) bool { return lost.Match(b) }))
+	require.NoError(t, err)
+	return bytes.Replace(export, file["bindings"], kept, 1)
 }
