@@ -332,7 +332,10 @@ func (r *run) configureJoin(m *member, number int) {
 	c.ReplaceAfter = r.ReplaceAfter
 	c.Listen = raftAddress(m.args.IP.String())
 	c.Replicas = replicate.EveryNode
-	if r.has(placed) {
+	switch {
+	case r.setUp.name == "seven" && c.Groups == 0:
+		c.Replicas = 0 // An application's default: the queues live on the voters, and the spares are proxies.
+	case r.has(placed):
 		c.Replicas = 3
 	}
 	if r.has(zones) {
