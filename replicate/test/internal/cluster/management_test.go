@@ -5,6 +5,7 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -18,7 +19,59 @@ import (
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/amqp/management"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/replicate"
 )
+
+func (c *cluster) managementAPI(in *instance) *management.Handler {
+	server, err := amqp.NewServer(in.broker, amqp.Options{Login: amqp.Users(nil)})
+	c.ok(err)
+	api, err := management.NewHandler(server, management.Options{Login: func(context.Context, string, string) (management.User, error) {
+		return management.User{Tags: []string{"management"}, VHosts: []string{"/"}}, nil
+	}})
+	c.ok(err)
+	return api
+}
+
+func askManagement(api http.Handler, path string) *httptest.ResponseRecorder {
+	w, r := httptest.NewRecorder(), httptest.NewRequest("GET", "/api/"+path, nil)
+	r.SetBasicAuth("keda", "secret")
+	api.ServeHTTP(w, r)
+	return w
+}
+
+// A node joins a cluster whose queue has a past and is now idle. It is asked from its start, and while it gets a replica of that queue.
+func TestManagementRatesOfANodeThatJoins(t *testing.T) {
+	for _, replicas := range []int{3, replicate.EveryNode} {
+		simulateCase(t, fmt.Sprint(replicas, " replicas"), func(t *testing.T) {
+			c := newJoinCluster(t, 3, 3)
+			c.base.Replicas = replicas
+			all := make([]*instance, 3)
+			together(len(all), func(i int) { all[i] = c.run(c.config(c.base.Join[i])) })
+			c.put(all[0], "q", 20)
+			c.take(all[0], "q", 20)
+			passes(time.Second)
+
+			joined := c.add(all...)
+			api := c.managementAPI(joined)
+			defer api.Close()
+			watch := func() {
+				var body string
+				for range 30 {
+					for _, path := range []string{"overview", "queues/%2F/q"} {
+						body = askManagement(api, path).Body.String()
+						require.NotRegexp(t, `"rate":(-|[1-9]|0\.)`, body)
+					}
+					passes(100 * time.Millisecond)
+				}
+				require.Contains(t, body, `"ack":20,`)
+			}
+			watch()
+			c.ok(all[0].broker.RemoveNode(ctxOf(t), all[2].node.Node()))
+			watch()
+			require.True(t, replicas == replicate.EveryNode || slices.Contains(c.nodesOf(joined, "q"), joined.node.Node()))
+		})
+	}
+}
 
 func TestManagementAPIOnACluster(t *testing.T) { simulate(t, testManagementAPIOnACluster) }
 
@@ -36,18 +89,11 @@ func testManagementAPIOnACluster(t *testing.T) {
 	publish(5)
 	asked := rest[0]
 	c.statsOf(asked, "q", func(s bourse.QueueStats) bool { return s.Ready == 5 })
-	server, err := amqp.NewServer(asked.broker, amqp.Options{Login: amqp.Users(nil)})
-	c.ok(err)
-	api, err := management.NewHandler(server, management.Options{Login: func(context.Context, string, string) (management.User, error) {
-		return management.User{Tags: []string{"management"}, VHosts: []string{"/"}}, nil
-	}})
-	c.ok(err)
+	api := c.managementAPI(asked)
 	defer api.Close()
 	ask := func(path string, status int) string {
 		t.Helper()
-		w, r := httptest.NewRecorder(), httptest.NewRequest("GET", "/api/"+path, nil)
-		r.SetBasicAuth("keda", "secret")
-		api.ServeHTTP(w, r)
+		w := askManagement(api, path)
 		require.Equal(t, status, w.Code, "%s: %s", path, w.Body)
 		return w.Body.String()
 	}
