@@ -20,14 +20,14 @@ func TestFailingConsumerIsNamed(t *testing.T) {
 		s := serveOn(t, b, Options{AllowPlaintext: true}, l)
 		p := newPeer(t, l.dial()).open(hello{})
 		p.consume(method{Queue: "q", ConsumerTag: "broken"})
-		for range 5 {
-			brokertest.Send(t, b, "q", "m")
-			p.send(method{ID: frame.BasicReject, DeliveryTag: p.delivered("m").DeliveryTag})
-		}
 		sound := brokertest.Consume(t, b, "q", 1)
-		brokertest.Send(t, b, "q", "a", "b")
-		require.NoError(t, brokertest.Next(t, sound).Ack())
-		synctest.Wait()
+		for range 5 {
+			brokertest.Send(t, b, "q", "m", "m")
+			p.send(method{ID: frame.BasicReject, DeliveryTag: p.delivered("m").DeliveryTag})
+			synctest.Wait()
+			require.NoError(t, brokertest.Next(t, sound).Ack())
+			synctest.Wait()
+		}
 		clock.Advance(time.Minute)
 		problems := inspect.Stats(t, b).JobProblems
 		require.Len(t, problems, 1)

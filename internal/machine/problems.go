@@ -54,7 +54,8 @@ func (q *Queue) Problems(now model.Instant) (all []Problem) {
 
 // appendFailingWorkers appends the consumers that fail every delivery, while another consumer has succeeded more recently than they have.
 // The jobs may be at fault instead, so other consumers must have completed some of the same jobs. Rejected jobs and those in a long backoff
-// cannot show that, so it is also enough that the consumers which succeed fail nothing.
+// cannot show that, so it is also enough that the consumers which succeed fail nothing. Their successes must then alternate with the
+// failures, since a burst of bad jobs may all go to one sound consumer.
 func (q *Queue) appendFailingWorkers(all []Problem, t *health.Troubles, now model.Instant) []Problem {
 	if now-t.Since() < health.RoundLength { // an outage reaches one consumer before the next
 		return all
@@ -70,7 +71,8 @@ func (q *Queue) appendFailingWorkers(all []Problem, t *health.Troubles, now mode
 	limit := len(all) + maxFailingWorkers
 	for _, c := range q.consumers.All() {
 		fails := c.Streak() >= health.ManyFailures && now-c.FailedAt() < health.Recent && now-c.AckedAt() >= health.RoundLength
-		atFault := t.Workers.OthersComplete(c.ID()) || !mixed && c.FailedJobs() >= health.ManyFailures
+		failsAlone := !mixed && c.FailedJobs() >= health.ManyFailures && c.Comparisons() >= health.ManyJobs
+		atFault := failsAlone || t.Workers.OthersComplete(c.ID())
 		if fails && atFault && c.Receives() && soundAt > c.AckedAt() && c.FailedAt()-soundAt < health.Recent && len(all) < limit {
 			all = append(all, Problem{
 				JobProblem: model.JobProblem{Reason: model.ProblemWorkerFailing, Detail: t.LastError(), Count: int(c.Streak())}, Consumer: c.ID(),

@@ -40,6 +40,8 @@ type consumerFailures struct {
 
 	acked      uint64        // Counters.Acked at that time
 	comparedAt model.Instant // of the first failure, or of the latest one before which another consumer had succeeded
+	// comparisons counts the failures after the first before which another consumer had succeeded. It is not part of the state.
+	comparisons uint32
 
 	rests     uint32        // how often it has rested; 0: it is not regarded as broken
 	restUntil model.Instant // the consumer gets no message before then; 0: it does not rest
@@ -55,6 +57,9 @@ func (c *Consumer) Streak() uint32 { return c.failures.streak }
 
 // FailedJobs returns how many of those were the first failure of their message, up to BrokenJobs.
 func (c *Consumer) FailedJobs() uint32 { return c.failures.jobs }
+
+// Comparisons returns how often, during its streak, c has failed again after a success of another consumer.
+func (c *Consumer) Comparisons() uint32 { return c.failures.comparisons }
 
 // FailedAt returns when c last failed one, if it has a streak.
 func (c *Consumer) FailedAt() model.Instant { return c.failures.at }
@@ -84,6 +89,9 @@ func (r *ConsumerSet) NoteFailure(c *Consumer, e *backlog.Entry, acked uint64, n
 		return
 	}
 	f := &c.failures
+	if f.streak > 0 && f.acked != acked {
+		f.comparisons = min(f.comparisons, math.MaxUint32-1) + 1
+	}
 	if f.streak == 0 || f.acked != acked {
 		f.acked = acked
 		f.comparedAt = now

@@ -410,6 +410,21 @@ func TestNoWorkerIsBlamedForJobsThatFailEverywhere(t *testing.T) {
 	}
 }
 
+func TestNoWorkerIsBlamedForABurstOfBadJobs(t *testing.T) {
+	run(t, jobs, func(f *fixture) {
+		f.consume(func(d *bourse.Delivery) error { return d.Reject("bad") })
+		f.trickle(6*time.Second, time.Second, bad)
+		f.consume((*bourse.Delivery).Ack)
+		f.send(1, good)
+		elapse(3 * time.Minute)
+		require.EqualValues(f, 1, f.stats().Acked)
+		require.Empty(f, f.logged("WARN", "worker_failing"))
+
+		f.trickle(2*time.Minute, 3*time.Second, good)
+		f.problem("worker_failing") // it rejects sound jobs too
+	})
+}
+
 func TestNoWorkerIsBlamedAfterAnOutage(t *testing.T) {
 	run(t, bourse.Queue{Name: "q", Retry: bourse.Backoff{Pauses: []time.Duration{time.Minute}}}, func(f *fixture) {
 		var over atomic.Bool
