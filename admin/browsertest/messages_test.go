@@ -233,7 +233,7 @@ func TestCSV(t *testing.T) {
 	name, content := p.download("Export CSV")
 	rows, err := csv.NewReader(bytes.NewReader(bytes.TrimPrefix(content, []byte("\ufeff")))).ReadAll()
 	p.check(err)
-	equal(t, "file", fmt.Sprint(name, " ", len(rows), " ", rows[0][12]), "q.csv 1110 body")
+	equal(t, "file", fmt.Sprint(name, " ", len(rows), " ", rows[0][2], " ", rows[0][12]), "q.csv 1110 arrived_at body")
 	for i, b := range bodies {
 		equal(t, "cells", rows[1+i][0]+" "+rows[1+i][12], "'=id "+b[1])
 	}

@@ -41,7 +41,7 @@ const ifDead = (value) => (m) => (m.state === "dead" ? value(m) : null);
 const columns = {
   message_id: (m) => m.message_id,
   state: (m) => m.state,
-  enqueued_at: (m) => m.enqueued_at,
+  arrived_at: (m) => m.enqueued_at, // a dead letter has arrived in its queue by its death
   exchange: (m) => m.exchange,
   routing_key: (m) => m.routing_key,
   deliveries: (m) => Math.max(m.deliveries ?? 0, attemptsInList(m)),
