@@ -37,13 +37,13 @@ func (s *server) putVoters(r *request) (any, error) {
 	if n := body.Replicas; n != nil && (*n < 1 || *n > mostReplicas || *n%2 == 0) { // before the voters change
 		return nil, apierror.Invalid("replicas", "is %d, want 1, 3 or 5", *n)
 	}
-	note := replicasNote(*body.Voters, r.read.Stats().Cluster.Replicas)
 	if err := s.b.SetVoters(r.ctx, *body.Voters); err != nil {
 		return nil, err
 	}
 	if body.Replicas != nil {
 		return nil, s.b.Rebalance(r.ctx, *body.Replicas)
 	}
+	note := replicasNote(*body.Voters, r.read.Stats().Cluster.Replicas) // only now, since a default below 3 may have risen with the voters
 	// The note is a header, since clients rely on the status 204.
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		if note != "" {

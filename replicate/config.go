@@ -66,9 +66,10 @@ type Config struct {
 	// Unless it is negative, a member that has stopped by Broker.Shutdown is waited for only two leases, 20 seconds by default.
 	ReplaceAfter time.Duration
 	// Replicas is how many nodes of a new cluster store a queue that does not set Queue.Replicas: 1, 3, 5 or EveryNode. The default
-	// tolerates as many failures as Expect suggests: 3, and 5 from Expect 5 on, and EveryNode below Expect 3. It counts only while the
-	// cluster forms, and when it is imported, restored or recovered; there Groups without RestoreID makes the default EveryNode. For a
-	// cluster that exists, call Broker.Rebalance. It needs Join.
+	// tolerates as many failures as Expect suggests: 3, and 5 from Expect 5 on. Below Expect 3 it is the number of voters, and rises with
+	// that up to 3; with Groups it is EveryNode there. It counts only while the cluster forms, and when it is imported, restored or
+	// recovered; there Groups without RestoreID makes the default EveryNode. For a cluster that exists, call Broker.Rebalance. It needs
+	// Join.
 	//
 	// If Replicas or Groups is set, the queues spread over all nodes. Otherwise they live on the voters, except those with Shards or with
 	// more replicas than there are voters, and further nodes only forward calls.
@@ -345,12 +346,13 @@ func (c Config) restoration(at bootstrap.Location) *membership.Restoration {
 // onVoters returns the membership.Table.OnVoters that the node asks of a new cluster.
 func (c Config) onVoters() bool { return c.Replicas == 0 && c.moreGroups && !c.seams.Spread }
 
-// formingReplicas returns the membership.Table.Replicas that the node asks of a new cluster.
+// formingReplicas returns the membership.Table.Replicas that the node asks of a new cluster. With onVoters, the cluster
+// lowers that to the number of its voters.
 func (c Config) formingReplicas() int {
 	switch {
 	case c.Replicas != 0:
 		return max(c.Replicas, 0)
-	case c.Expect < 3:
+	case c.Expect < 3 && !c.onVoters():
 		return 0
 	case c.Expect < 5:
 		return 3

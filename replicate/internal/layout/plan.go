@@ -42,7 +42,7 @@ func (s ClusterState) up(node uint64) bool {
 }
 
 // want returns how many slots a group should have. An empty group keeps what it has, since its next queue is not known, but an even
-// number means that it has lost one.
+// number other than the default means that it has lost one.
 func (s ClusterState) want(i int, g *Group) int {
 	need, staying := s.Needs[i], 0
 	for _, n := range s.Nodes {
@@ -51,7 +51,7 @@ func (s ClusterState) want(i int, g *Group) int {
 		}
 	}
 	usual := 0
-	if i > 0 && need.Queues == 0 && g != nil {
+	if i > 0 && need.Queues == 0 && g != nil && len(g.Slots) != s.Table.Replicas {
 		usual = len(g.Slots) | 1
 	} else if i == 0 { // the parking queue cannot be deleted, so its loss would need a recovery
 		usual = max(s.Table.Replicas, min(s.Table.Voters, 3))

@@ -118,7 +118,9 @@ func (p *Proposal) table() *Table {
 	}
 	t := First(p.Cluster, names, p.Nodes, p.Expect)
 	t.Replicas = p.Replicas
-	t.OnVoters = p.OnVoters
+	if p.OnVoters {
+		t.confineToVoters()
+	}
 	for i := range t.Members {
 		t.Members[i].Zone = p.Zones[t.Members[i].Node]
 		t.Members[i].Naming = p.Namings[t.Members[i].Node]

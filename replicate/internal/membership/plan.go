@@ -60,7 +60,7 @@ func (t *Table) Next(seen Statuses, unsettled map[uint64]bool, timeouts Timeouts
 	if expect := seen.commonExpect(t); expect != 0 && expect != t.Expect {
 		next := t.next()
 		next.Expect = expect
-		next.Voters = expect
+		next.setVoters(expect)
 		return next
 	}
 	if next := t.cancelAbandoned(seen); next != t {

@@ -139,7 +139,9 @@ func (t *Table) placedAsRestored() *Table {
 		return t
 	}
 	if next, err := t.WithReplicas(t.Restored.Replicas); err == nil { // after ErrChanging a later call succeeds
-		next.OnVoters = t.Restored.OnVoters
+		if t.Restored.OnVoters {
+			next.confineToVoters()
+		}
 		return next
 	}
 	return t

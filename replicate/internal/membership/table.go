@@ -281,8 +281,23 @@ func (t *Table) WithVoters(voters int) *Table {
 		return t
 	}
 	next := t.next()
-	next.Voters = voters
+	next.setVoters(voters)
 	return next
+}
+
+// setVoters sets Voters. A cluster that began with one or two voters has as many replicas, and must not keep so few when it grows. Fewer
+// voters never cost a queue its replicas.
+func (t *Table) setVoters(voters int) {
+	t.Voters = voters
+	if t.OnVoters {
+		t.Replicas = max(t.Replicas, min(voters, 3))
+	}
+}
+
+// confineToVoters sets OnVoters in a table that has just got its Replicas.
+func (t *Table) confineToVoters() {
+	t.OnVoters = true
+	t.Replicas = min(t.Replicas, t.Voters)
 }
 
 // WithReplicas sets Replicas, and lets the queues spread over all members. Setting it for the first time requires the same voters in all

@@ -137,6 +137,67 @@ func TestARestoredClusterKeepsItsQueuesOnTheVoters(t *testing.T) {
 	})
 }
 
+// With one voter the cluster is imported, and with two it forms. The third instance becomes a voter by either way of asking.
+func TestQueuesLiveOnOneOrTwoVotersAndFollowFurtherOnes(t *testing.T) {
+	for expect := 1; expect <= 2; expect++ {
+		simulateCase(t, fmt.Sprint("Expect ", expect), func(t *testing.T) {
+			p := newPods(t)
+			p.base.Groups = 0
+			p.base.Expect = expect
+			var all []*instance
+			if expect == 1 {
+				all = append(all, p.imported("web-0"))
+			} else {
+				all = p.up(p.volume("web-0"), p.volume("web-1"))
+				p.put(all[0], "jobs", scaleJobs)
+			}
+			p.put(all[0], "deleted", 0)
+			p.ok(all[0].broker.Delete(ctxOf(t), bourse.Queue{Name: "deleted"}))
+			for i := expect; i < 4; i++ {
+				all = append(all, p.up(p.volume(fmt.Sprint("web-", i)))...)
+			}
+			p.put(all[3], "jobs", 0)
+			passes(2 * time.Second)
+			p.settle(all...)
+			require.True(t, slices.Equal(all[:expect], storing(all)))
+			require.Empty(t, all[3].node.Report().Problems)
+
+			require.Less(t, p.shutDown(all[0]), 10*time.Second)
+			all = all[1:]
+			until(t, "the stopped voter is dropped", func() bool { return namesOf(all[2]) == "web-1 web-2 web-3" })
+			p.settle(all...)
+			require.Len(t, storing(all), expect)
+
+			if expect == 1 {
+				p.ok(all[0].broker.SetVoters(ctxOf(t), 3))
+			} else {
+				p.down(all...)
+				for i, in := range all {
+					in.cfg.Expect = 3
+					all[i] = p.up(in.cfg)[0]
+				}
+			}
+			until(t, "the queue has three replicas", func() bool { return len(p.nodesOf(all[0], "jobs")) == 3 })
+			p.settle(all...)
+			p.down(all[0])
+			p.take(all[1], "jobs", scaleJobs)
+		})
+	}
+}
+
+// imported starts a pod with the data of a single process, which has a queue with jobs.
+func (p *pods) imported(name string) *instance {
+	p.t.Helper()
+	dir := dataDir(p.t)
+	single, err := bourse.NewBroker(ctxOf(p.t), bourse.Options{Dir: dir})
+	p.ok(err)
+	p.put(&instance{broker: single}, "jobs", scaleJobs)
+	p.ok(single.Close())
+	cfg := p.place(p.volume(name), "")
+	p.ok(replicate.Import(ctxOf(p.t), cfg, dir))
+	return p.run(cfg)
+}
+
 func TestAScaleDownLeavesThreeThatSurviveAFailure(t *testing.T) {
 	everywhere := func(cfg *replicate.Config) { cfg.Replicas = replicate.EveryNode }
 	for name, test := range map[string]struct {
