@@ -66,3 +66,14 @@ type ReplayOutcome struct {
 	Skipped bool  // the message was delivered or removed meanwhile
 	Failure error // why this message stays
 }
+
+type caughtUpKey struct{}
+
+// CaughtUp returns the context for a Peek that need not wait for a quorum, since the caller has just done a Peek in the same queue or
+// shard. The backend then knows every message that the caller could have seen before.
+func CaughtUp(ctx context.Context) context.Context {
+	return context.WithValue(ctx, caughtUpKey{}, true)
+}
+
+// IsCaughtUp reports whether ctx comes from CaughtUp.
+func IsCaughtUp(ctx context.Context) bool { return ctx.Value(caughtUpKey{}) != nil }

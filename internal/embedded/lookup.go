@@ -95,7 +95,11 @@ var errGoneWithQueue = errtext.Errorf("%w: %w", engine.ErrNotFound, engine.ErrQu
 
 // findMessage returns the queue of a message, and the replica that holds the message.
 func (b *Broker) findMessage(ctx context.Context, l backend.Locator) (model.QueueID, *replica.Replica, error) {
-	def, r, err := b.findMessages(ctx, l.Queue, l.QueueID)
+	find := b.findMessages
+	if backend.IsCaughtUp(ctx) {
+		find = b.find
+	}
+	def, r, err := find(ctx, l.Queue, l.QueueID)
 	if errors.Is(err, engine.ErrQueueGone) {
 		err = errGoneWithQueue
 	}

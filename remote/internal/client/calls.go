@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"slices"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -87,8 +86,8 @@ func (c *Client) Replace(ctx context.Context, rev backend.Revision) (bool, error
 
 func (c *Client) Replay(ctx context.Context, moves []backend.Revision) ([]backend.ReplayOutcome, error) {
 	outcomes := make([]backend.ReplayOutcome, len(moves))
-	done := 0
-	for some := range slices.Chunk(moves, protocol.MaxMoves) { // one call at a time, to keep their order
+	for done, limit := 0, protocol.MaxMoves; done < len(moves); { // one call at a time, to keep their order
+		some := moves[done:min(done+limit, len(moves))]
 		var a protocol.Replaying
 		var origin uint64 // they come from one Browse
 		for i := range some {
@@ -98,6 +97,11 @@ func (c *Client) Replay(ctx context.Context, moves []backend.Revision) ([]backen
 		r := newCall(protocol.Replay, a)
 		r.origin = origin
 		got, err := exchange[[]backend.ReplayOutcome](ctx, c, r, nil)
+		// A feature could not tell the limit, since a call may be resent to another server.
+		if invalid, ok := errors.AsType[*engine.InvalidError](err); ok && invalid.Field == "Moves" && len(some) > protocol.BaselineMoves {
+			limit = protocol.BaselineMoves
+			continue
+		}
 		copy(outcomes[done:done+len(some)], got)
 		if err != nil {
 			return outcomes, err

@@ -303,5 +303,9 @@ type Placing struct {
 	Paused   bool
 }
 
-// MaxMoves limits the messages in one Replay, since the server reads them all at once.
-const MaxMoves = 64
+const (
+	// MaxMoves limits the messages in one Replay.
+	MaxMoves = 2048
+	// BaselineMoves is that limit in a server of a4fbc666, which refuses more with an InvalidError.
+	BaselineMoves = 64
+)
