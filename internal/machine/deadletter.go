@@ -22,8 +22,6 @@ type dying struct {
 	note   string
 }
 
-func bySeqDying(a, b dying) bool { return a.Seq < b.Seq }
-
 // deadLetter marks e as dead. Unless the queue drops it, e stays in the state dying until it has reached its dead-letter queues.
 func (q *Queue) deadLetter(e Entry, reason model.DeathReason, note string, out []Effect) []Effect {
 	dropped := q.Def.DeadLetter.Discard || reason.DropsByDefault() && !q.Def.DeadLetter.HasTarget()
@@ -125,11 +123,22 @@ func (q *Queue) IsDying(seq uint64) bool {
 
 // DyingPosition returns the position by which a Change finds the dying message with a seq.
 func (q *Queue) DyingPosition(seq uint64) model.Position {
-	p := model.Position{State: model.StateDying, Seq: seq}
-	if d, dies := q.dyingMessage(seq); dies && q.number(d.Entry) != seq {
-		p.OriginalSeq = q.number(d.Entry)
-	}
+	p, _, _, _ := q.DyingRecord(seq)
 	return p
+}
+
+// DyingRecord returns the results of DyingPosition, Carried and IsDying, for which it searches the dying messages only once.
+func (q *Queue) DyingRecord(seq uint64) (p model.Position, _ model.Carried, _ model.Pins, dies bool) {
+	p = model.Position{State: model.StateDying, Seq: seq}
+	d, dies := q.dyingMessage(seq)
+	if !dies {
+		return p, model.Carried{}, "", false
+	}
+	if number := q.number(d.Entry); number != seq {
+		p.OriginalSeq = number
+	}
+	carried, pins := q.carriedBy(p, d.Entry)
+	return p, carried, pins, true
 }
 
 func (q *Queue) dyingMessage(seq uint64) (dying, bool) {

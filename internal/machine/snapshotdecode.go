@@ -221,7 +221,7 @@ func (q *Queue) decode(
 		last := dying{}
 		for i := range n {
 			d := dying{Entry: take(), at: model.Instant(r.Varint()), reason: model.DeathReason(r.Byte()), note: r.String()}
-			if i > 0 && !bySeqDying(last, d) || d.reason < model.DeadRejected || d.reason > model.LastDeathReason ||
+			if i > 0 && d.Seq <= last.Seq || d.reason < model.DeadRejected || d.reason > model.LastDeathReason ||
 				q.dedup().EndsWithMessage() && q.ids.Has(q.number(d.Entry)) {
 				r.Fail()
 				return nil

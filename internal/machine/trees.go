@@ -11,7 +11,7 @@ import (
 // The constructors of a machine's trees, but for those in trees.go. Package btree wants each order reversed.
 
 var (
-	newDying         = btree.Maker(func(a, b dying) bool { return bySeqDying(b, a) }, func(d dying) int { return len(d.note) })
+	newDying         = btree.Maker(func(a, b dying) bool { return b.Seq < a.Seq }, func(d dying) int { return len(d.note) })
 	newCopies        = btree.Maker(func(a, b letterCopy) bool { return byCopy(b, a) }, nil)
 	newRanks         = btree.Maker(func(a, b deathRank) bool { return b.seq < a.seq }, nil)
 	newExtras        = btree.Maker(func(a, b extra) bool { return b.number < a.number }, extraBytes)

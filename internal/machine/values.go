@@ -89,6 +89,10 @@ func (q *Queue) Carried(p model.Position) (model.Carried, model.Pins) {
 	if !ok {
 		return model.Carried{}, ""
 	}
+	return q.carriedBy(p, e)
+}
+
+func (q *Queue) carriedBy(p model.Position, e Entry) (model.Carried, model.Pins) {
 	j := q.journalOf(&e)
 	if p.State == model.StateDying && q.RunsDurableJobs() && e.Deliveries > 0 {
 		j = q.journalOrNew(&e)

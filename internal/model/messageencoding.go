@@ -266,7 +266,8 @@ func appendHead(dst []byte, m *Message, c *Compressed, made MessageID, deaths []
 		dst = wire.AppendBytes(dst, appendKeys(nil, m.MoreKeys))
 	}
 	if flags&FlagDeaths != 0 {
-		dst = wire.AppendBytes(dst, appendDeaths(nil, deaths))
+		var room [256]byte // most histories fit, and then need no allocation
+		dst = wire.AppendBytes(dst, appendDeaths(room[:0], deaths))
 	}
 	if c != nil {
 		return dst, c.Block

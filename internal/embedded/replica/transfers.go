@@ -79,12 +79,12 @@ type Dying struct {
 func (t *Transfers) Dying(queue model.QueueID, seq uint64) (d Dying, err error) {
 	dies := false
 	err = t.readValues(queue, func(q *machine.Queue) func(*payload.Values) {
-		dies = q.IsDying(seq)
-		if !dies {
+		position, stored, pins, found := q.DyingRecord(seq)
+		dies = found
+		d = Dying{Position: position, Copies: q.CopiesOf(seq)}
+		if stored == (model.Carried{}) {
 			return nil
 		}
-		d = Dying{Position: q.DyingPosition(seq), Copies: q.CopiesOf(seq)}
-		stored, pins := q.Carried(d.Position)
 		return func(v *payload.Values) { d.Carried = v.Carried(stored, pins) }
 	})
 	if !dies {
