@@ -121,6 +121,10 @@ func Logging(logger *slog.Logger) Middleware {
 			level = slog.LevelDebug
 			text = "job put back"
 		}
+		log := cmp.Or(logger, slog.Default())
+		if !log.Enabled(ctx, level) {
+			return
+		}
 		attrs := []slog.Attr{
 			slog.String("queue", j.queue), slog.String("kind", j.kind[:min(len(j.kind), MaxNameBytes)]), slog.String("id", j.id),
 			slog.Int("attempt", j.attempt), slog.Duration("took", j.took),
@@ -131,7 +135,7 @@ func Logging(logger *slog.Logger) Middleware {
 		if j.exceeded != "" {
 			attrs = append(attrs, slog.String("exceeded", j.exceeded))
 		}
-		cmp.Or(logger, slog.Default()).LogAttrs(ctx, level, text, attrs...)
+		log.LogAttrs(ctx, level, text, attrs...)
 	})
 }
 

@@ -3,6 +3,7 @@ package pool
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -46,7 +47,7 @@ type handlerContext struct {
 	commit     commitPhase             // of the handler's AckAndPublish
 	cause      error                   // of the cancellation
 	stopLater  func() bool             // stops the timer of later; may be nil
-	inner      map[*func()]struct{}    // the functions of watch, which are called when this context has ended
+	inner      []*func()               // the functions of watch, which are called when this context has ended
 }
 
 // newHandlerContext returns a context without a deadline. The caller must set one before it is used.
@@ -90,32 +91,40 @@ type innermostKey struct{}
 // watch calls f once when ctx ends, until stop is called. If it is an outer handlerContext that ends ctx, f has returned when the outer
 // one's call returns, which TestClock.Advance relies on. context.AfterFunc alone would call f later, on another goroutine.
 func watch(ctx context.Context, f collect.EndFunc) (stop func()) {
+	if h, ok := ctx.(*handlerContext); ok { // no middleware has wrapped it, so only h can end it
+		_, stop = h.watchInner(h.context(), f)
+		return stop
+	}
 	probe, cancel := context.WithCancel(ctx) // unlike ctx it runs no user code, so it may be used under locks
-	var once sync.Once
-	end := func() {
-		if err := probe.Err(); err != nil {
-			once.Do(func() { f(err, context.Cause(probe)) })
-		}
-	}
 	outer, _ := ctx.Value(innermostKey{}).(*handlerContext)
-	if outer != nil {
-		outer.mu.Lock()
-		if outer.inner == nil {
-			outer.inner = map[*func()]struct{}{}
-		}
-		outer.inner[&end] = struct{}{}
-		outer.mu.Unlock()
-	}
-	end()
+	end, stopInner := outer.watchInner(probe, f)
 	stopWaiting := context.AfterFunc(probe, end)
 	return func() {
 		stopWaiting()
 		cancel()
-		if outer != nil {
-			outer.mu.Lock()
-			defer outer.mu.Unlock()
-			delete(outer.inner, &end)
+		stopInner()
+	}
+}
+
+// watchInner returns a function that calls f once if probe has ended. It calls that function now, and when h ends. h may be nil.
+func (h *handlerContext) watchInner(probe context.Context, f collect.EndFunc) (end, stop func()) {
+	var once sync.Once
+	check := func() {
+		if err := probe.Err(); err != nil {
+			once.Do(func() { f(err, context.Cause(probe)) })
 		}
+	}
+	defer check()
+	if h == nil {
+		return check, func() {}
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.inner = append(h.inner, &check)
+	return check, func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.inner = slices.DeleteFunc(h.inner, func(other *func()) bool { return other == &check })
 	}
 }
 
@@ -133,7 +142,7 @@ func (h *handlerContext) endInner() {
 	inner := h.inner
 	h.inner = nil
 	h.mu.Unlock()
-	for end := range inner {
+	for _, end := range inner {
 		(*end)()
 	}
 }
