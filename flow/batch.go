@@ -61,19 +61,22 @@ func (b *Batch) ID() string { return b.id }
 func (b *Batch) Add(ctx context.Context, job Job) error {
 	step := Step{Name: strconv.Itoa(b.jobs + 1), Job: job}
 	err := b.s.check(&step)
+	if err != nil {
+		return b.describe(err)
+	}
+	size := step.size()
 	switch {
-	case err != nil:
 	case b.closed:
 		err = engine.Invalid("Batch", "is closed")
 	case b.s.next.Before+len(b.s.next.Steps) == MaxSteps:
 		err = errtext.Errorf("%w: a flow has at most %d steps with its callbacks", bourse.ErrTooMany, MaxSteps)
-	case b.since == 0 && !b.s.full(&step):
+	case b.since == 0 && !b.s.full(size):
 		b.since = b.s.Clock.Own()
-	case b.s.full(&step) || b.s.Clock.Own()-b.since >= flushInterval:
+	case b.s.full(size) || b.s.Clock.Own()-b.since >= flushInterval:
 		err = b.flush(ctx)
 	}
 	if err == nil {
-		b.s.add(&step)
+		b.s.add(&step, size)
 		b.jobs++
 	}
 	return b.describe(err)

@@ -307,7 +307,7 @@ func newSubmission(b *bourse.Broker, f *Flow) (*submission, error) {
 		if err := s.check(&callback); err != nil {
 			return s, err
 		}
-		s.add(&callback)
+		s.add(&callback, callback.size())
 	}
 	return s, nil
 }

@@ -69,14 +69,14 @@ func (step *Step) size() int {
 	return n
 }
 
-// full reports whether the buffered steps have to be sent before step is added.
-func (s *submission) full(step *Step) bool {
-	return len(s.next.Steps) == backend.MaxAddedSteps || len(s.next.Steps) > 0 && s.bytes+step.size() > backend.MaxAddedBytes
+// full reports whether the buffered steps have to be sent before a step of that size is added.
+func (s *submission) full(size int) bool {
+	return len(s.next.Steps) == backend.MaxAddedSteps || len(s.next.Steps) > 0 && s.bytes+size > backend.MaxAddedBytes
 }
 
-func (s *submission) add(step *Step) {
+func (s *submission) add(step *Step, size int) {
 	n, m := step.parts()
-	s.bytes = s.bytes + step.size()
+	s.bytes += size
 	s.next.Steps = append(s.next.Steps, n)
 	s.next.Messages = append(s.next.Messages, m)
 }
@@ -132,7 +132,8 @@ func (s *submission) sendGraph(ctx context.Context, steps []Step) error {
 	}
 	s.next.Atomic = len(steps)+len(s.next.Steps) <= bourse.MaxAtomicMessages
 	for _, i := range order {
-		if s.full(&steps[i]) {
+		size := steps[i].size()
+		if s.full(size) {
 			if !s.stored {
 				err = s.checkQueues(ctx, steps)
 			}
@@ -143,7 +144,7 @@ func (s *submission) sendGraph(ctx context.Context, steps []Step) error {
 				break
 			}
 		}
-		s.add(&steps[i])
+		s.add(&steps[i], size)
 	}
 	if err == nil {
 		err = s.send(ctx, true)

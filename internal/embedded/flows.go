@@ -81,7 +81,8 @@ func (x *addition) encodeSteps(ctx context.Context) ([][]byte, error) {
 	b, a, parking := x.broker, &x.fresh, x.parking
 	t, parts, checked := b.Routes.Load(), make([][]byte, len(a.Steps)), map[model.QueueID]bool{}
 	x.queues = x.queues[:0]
-	var all []byte
+	const perStep = 128 // about what the encoding adds to a body
+	all := make([]byte, 0, x.bytes+perStep*int64(len(parts)))
 	var few [1]model.QueueID
 	var headers []byte
 	for i, m := range a.Messages {
