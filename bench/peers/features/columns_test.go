@@ -58,7 +58,7 @@ type site struct {
 	remote  *bourse.Broker
 	http    *httptest.Server
 	amqpURL string
-	waiting map[int]string // the queues of cell.waiting, by their size
+	waiting string // the long queue of cell.byID
 }
 
 // sites opens each site at its first use. They close when tb ends.
@@ -81,7 +81,7 @@ func openSite(tb testing.TB, c column) *site {
 	ctx := tb.Context()
 	dir := must(filepath.EvalSymlinks(tb.TempDir()))
 	secret := rand.Text() + rand.Text()
-	s := &site{waiting: map[int]string{}}
+	s := new(site)
 	if c == one {
 		s.broker = must(bourse.NewBroker(ctx, bourse.Options{Dir: dir, Logger: silent}))
 		tb.Cleanup(func() { check(s.broker.Close()) })

@@ -56,7 +56,6 @@ var (
 	crowd = bourse.WorkOptions{Concurrency: callers, AutoPrefetch: true}
 )
 
-// The rows with a million waiting come last, because their queues stay.
 var rows = []row{
 	{"enqueue", "publish, one at a time", all | slowThree, commit, bodies, enqueueing},
 	{"publish", "publish, many in flight", all | slowThree, "", backlogs, publishing(plain, nil)},
@@ -535,15 +534,20 @@ func closingExclusive(c *cell) {
 	c.measure(closeAll)
 }
 
-// byID times f for up to 500 of the n jobs that wait in a queue, which all such cells of a site share. The first call by ID is not timed,
-// since it may build an index. It returns the numbers of the jobs.
+// byID times f for up to 500 of the n jobs that wait in a queue. A long queue is filled once for all such cells of a site. The first
+// call by ID is not timed, since it may build an index. It returns the numbers of the jobs.
 func (c *cell) byID(f func(queue, id string)) (used []int) {
-	if c.site.waiting[c.n] == "" {
+	switch {
+	case c.n < waiting[1].n:
+		c.queue(jobs)
+		c.fill(reminder)
+	case c.site.waiting == "":
 		check(c.Declare(c.ctx, bourse.JobQueue(c.q)))
 		c.fill(reminder)
-		c.site.waiting[c.n] = c.q
+		c.site.waiting = c.q
+	default:
+		c.q = c.site.waiting
 	}
-	c.q = c.site.waiting[c.n]
 	c.client.job(c.q, jobID(0))
 	c.measure(func(over func() bool) int {
 		return repeat(1, min(c.n, 500), over, func(i int) {

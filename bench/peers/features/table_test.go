@@ -49,10 +49,11 @@ type table map[place][]sample
 func BenchmarkTable(b *testing.B) {
 	results := table{}
 	// A slow disk makes each later fsync of the process a little slower, so its rounds come last.
-	for _, chosen := range []column{all, slowThree} {
+	for _, p := range []pass{{chosen: all}, {chosen: all, byID: true}, {chosen: slowThree}} {
+		parent := &roundOf{TB: b}
+		brokers := sites{parent, map[column]*site{}}
 		for round := range *rounds {
-			parent := &roundOf{TB: b}
-			eachCell(parent, chosen, row.flagSizes, func(name string, at place, run func() (sample, error)) {
+			eachCell(brokers, p.chosen, p.sizes, func(name string, at place, run func() (sample, error)) {
 				b.Run(fmt.Sprint(name, "/", round+1), func(b *testing.B) {
 					s, err := run()
 					require.NoError(b, err)
@@ -62,10 +63,26 @@ func BenchmarkTable(b *testing.B) {
 					b.ReportMetric(s.rate(), "ops/s")
 				})
 			})
-			parent.end()
+			if !p.byID || round == *rounds-1 {
+				parent.end()
+				clear(brokers.open)
+			}
 		}
 	}
 	results.write(os.Stdout)
+}
+
+// pass is the cells whose rounds alternate.
+type pass struct {
+	chosen column
+	byID   bool // it has the rows with a million waiting, whose brokers stay for all rounds
+}
+
+func (p pass) sizes(r row) []size {
+	if slices.Equal(r.sizes, waiting) != p.byID {
+		return nil
+	}
+	return r.flagSizes()
 }
 
 // roundOf is a benchmark whose cleanups run at the end of a round. A level of b.Run for that would be part of each name.
@@ -86,6 +103,7 @@ func (r *roundOf) end() {
 	for _, f := range slices.Backward(r.cleanups) {
 		assert.NoError(r, try(f))
 	}
+	r.cleanups = nil
 }
 
 // flagSizes returns the sizes of r, as the flags change them.
@@ -102,9 +120,8 @@ func (r row) flagSizes() (sizes []size) {
 	return sizes
 }
 
-// eachCell calls f for the cells in the chosen columns. Their brokers are opened when a cell first runs, and close when tb ends.
-func eachCell(tb testing.TB, chosen column, sizes func(row) []size, f func(name string, at place, run func() (sample, error))) {
-	sites := sites{tb, map[column]*site{}}
+// eachCell calls f for the cells in the chosen columns.
+func eachCell(sites sites, chosen column, sizes func(row) []size, f func(name string, at place, run func() (sample, error))) {
 	cells := 0
 	for _, r := range rows {
 		for _, s := range sizes(r) {
@@ -115,7 +132,7 @@ func eachCell(tb testing.TB, chosen column, sizes func(row) []size, f func(name 
 				cells++
 				c := &cell{size: s, column: col.column, limit: *limit, q: fmt.Sprint("q", cells)}
 				f(fmt.Sprintf("%s/%s/%dx%d", r.name, col.name, s.body, s.n), place{r.name, s, col.column}, func() (sample, error) {
-					return c.run(tb.Context(), sites, r)
+					return c.run(sites.tb.Context(), sites, r)
 				})
 			}
 		}
@@ -243,7 +260,7 @@ func TestEachCellRuns(t *testing.T) {
 	tiny := func(row) []size { return []size{{body: 50, n: 10}} }
 	for _, chosen := range []column{all, slowThree} {
 		t.Run(fmt.Sprint("slow=", chosen == slowThree), func(t *testing.T) {
-			eachCell(t, chosen, tiny, func(name string, at place, run func() (sample, error)) {
+			eachCell(sites{t, map[column]*site{}}, chosen, tiny, func(name string, at place, run func() (sample, error)) {
 				s, err := run()
 				if assert.NoError(t, err, name) && assert.Positive(t, s.ops, name) {
 					results[at] = append(results[at], s)
