@@ -132,7 +132,7 @@ func openCluster(tb testing.TB, dir, secret string, slow bool) *bourse.Broker {
 	// Nodes that stop together may not get their last commands confirmed.
 	tb.Cleanup(func() { concurrently(len(join), func(i int) { _ = brokers[i].Close() }) })
 	for i := range join { // one for each Raft group, so that no cell has to create a group
-		check(brokers[0].Declare(tb.Context(), bourse.Queue{Name: fmt.Sprint("first", i)}))
+		check(brokers[0].Declare(tb.Context(), bourse.Queue{Name: fmt.Sprint("first", i), AtomicSet: fmt.Sprint("set", i)}))
 	}
 	return brokers[0]
 }

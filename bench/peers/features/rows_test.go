@@ -247,10 +247,11 @@ func getting(c *cell) {
 	c.call(1, func(int) { c.client.get() })
 }
 
-// queueBeyond declares a queue that, in a cluster, is in another Raft group than the given one.
+// queueBeyond declares a queue that, in a cluster, is in another Raft group than the given one. Without an AtomicSet, hundreds
+// of queues in a row may join the same idle group.
 func (c *cell) queueBeyond(other string) string {
 	for i := 0; ; i++ {
-		c.declare(bourse.Queue{Name: c.name(i)})
+		c.declare(bourse.Queue{Name: c.name(i), AtomicSet: fmt.Sprint("set", i)})
 		if c.column&(three|slowThree) == 0 || c.stats(c.name(i)).Shard != c.stats(other).Shard {
 			return c.name(i)
 		}
