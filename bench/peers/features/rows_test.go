@@ -215,7 +215,7 @@ func delayingExchange(c *cell) {
 			m.Exchange = c.q
 			m.Headers = map[string]any{"x-delay": 1}
 		}, over)
-		return c.await(n, over, c.ready(target))
+		return c.await(n, never, c.ready(target))
 	})
 }
 
