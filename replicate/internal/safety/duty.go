@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
@@ -51,6 +52,11 @@ func (c Cluster) isVoter(node uint64) bool {
 // stays reports whether a member runs, and is not about to stop.
 func (c Cluster) stays(node uint64) bool { return c.running(node) && !c.Table.HoldsStop(node) }
 
+// stillVotes reports whether a member counts towards a majority now. One that is shutting down does so until it has handed over.
+func (c Cluster) stillVotes(node uint64) bool {
+	return c.running(node) || c.Nodes[node].State == engine.MemberLeaving
+}
+
 // voteDuty returns what a newcomer waits for among the voters, or "", and the voters that are absent.
 func (c Cluster) voteDuty(node uint64) (waits string, absent []uint64) {
 	self, _ := c.Table.Member(node)
@@ -74,12 +80,11 @@ func (c Cluster) voteDuty(node uint64) (waits string, absent []uint64) {
 
 func (c Cluster) shortfall(needs []logapi.Need) (lack shortfall) {
 	for _, g := range c.Layout.Wants(c.Table, needs) {
-		stopped := !g.HasMajority(c.Table, c.running)
 		// A group with one replica is not rebuilt, but it keeps a dead voter from being removed.
-		if stopped && g.Used && (len(g.Slots) > 1 || c.isVoter(g.Slots[0].Node)) {
+		if !g.HasMajority(c.Table, c.stillVotes) && g.Used && (len(g.Slots) > 1 || c.isVoter(g.Slots[0].Node)) {
 			lack.stopped = append(lack.stopped, g)
 		}
-		if stopped && !g.Used || len(g.Slots) == 1 && g.Replicas == 1 {
+		if !g.HasMajority(c.Table, c.running) && !g.Used || len(g.Slots) == 1 && g.Replicas == 1 {
 			continue
 		}
 		var absent []uint64
@@ -107,7 +112,7 @@ func (c Cluster) hasTaker(g *layout.Group) bool {
 
 // remedy says how the wait for some absent members ends.
 func (c Cluster) remedy(absent []uint64, lack shortfall, replaceAfter time.Duration) (text string, stuck bool) {
-	unreplaced := slices.DeleteFunc(slices.Clone(absent), func(node uint64) bool { return c.running(node) || c.isBeingReplaced(node) })
+	unreplaced := slices.DeleteFunc(slices.Clone(absent), func(node uint64) bool { return c.stillVotes(node) || c.isBeingReplaced(node) })
 	switch {
 	case len(lack.stopped) > 0:
 		return fmt.Sprintf("Too few replicas are up to rebuild %s. Start the missing nodes with their volumes. If those are lost, revive "+

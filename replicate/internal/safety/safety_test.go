@@ -19,8 +19,8 @@ import (
 
 // madeUp returns a cluster that wants so many voters. Each word of members is a member, numbered from 1. Its first letter is the role:
 // Voter, Spare, Promoting or Removing. Further letters say that it is down, refused, catching up, a newcomer, has rejoined without its
-// data, holds a reservation, waits for one, or is being demoted (m). Each group has the digits of its nodes, and may have a move, as in
-// "123 1>4".
+// data, holds a reservation, waits for one, is shutting down (s), or is being demoted (m). Each group has the digits of its nodes, and may
+// have a move, as in "123 1>4".
 func madeUp(voters int, members string, groups ...string) (Cluster, []logapi.Need) {
 	c := Cluster{Table: &membership.Table{Version: 100, Voters: voters}, Nodes: map[uint64]Node{}}
 	roles := map[byte]membership.Role{'V': membership.Voter, 'S': membership.Spare, 'P': membership.Promoting, 'R': membership.Removing}
@@ -35,6 +35,8 @@ func madeUp(voters int, members string, groups ...string) (Cluster, []logapi.Nee
 				node = Node{State: engine.MemberRefused}
 			case 'c':
 				node.State = engine.MemberCatchingUp
+			case 's':
+				node.State = engine.MemberLeaving
 			case 'j':
 				m.Generation = 50
 				m.Ticket = 1
@@ -133,6 +135,9 @@ func TestDutyOfTheFirstMember(t *testing.T) {
 		{3, "Sn V V V Sd", []string{"234", "5"}, "", ""},
 		{3, "Sn V V Vd", []string{"123", "4"}, "for its vote", `rebuild the queue "q1"`},
 		{3, "Sn V V V Sd Sd", []string{"234", "456"}, "1 Raft group", "revive or delete"},
+		{3, "Sn Vs Vs Vs", []string{"234"}, "1 Raft group", "needs no action"},
+		{3, "Sn Vs Vs Vd", []string{"234"}, "1 Raft group", "Start or repair node 4"},
+		{3, "Sn Vs Vd Vd", []string{"234"}, "1 Raft group", "revive or delete"},
 		{5, "Vn V V V Vd", []string{"12345"}, "", ""},
 	} {
 		c, needs := madeUp(tc.voters, tc.members, tc.groups...)
