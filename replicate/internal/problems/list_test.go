@@ -48,4 +48,6 @@ func TestReportedProblemsAreShownButNotForwarded(t *testing.T) {
 func TestLongTextIsCutBetweenCharacters(t *testing.T) {
 	require.Equal(t, "ää…", Printable("äääää", 8))
 	require.Equal(t, "ääää", Printable("ääää", 8))
+	require.Equal(t, "abcde…", Printable("abcdefghi", 8))
+	require.Equal(t, "a b c", Printable("a\nb\x7fc", 8))
 }

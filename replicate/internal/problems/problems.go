@@ -167,6 +167,9 @@ func (k Kind) Valid() bool {
 // Printable returns text as one line of at most limit bytes that cannot control a terminal.
 func Printable(text string, limit int) string {
 	const cut = "…"
+	if len(text) <= limit && !strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' }) {
+		return text // each census passes all features of all members, so the usual text must not be copied
+	}
 	var out []byte
 	for _, r := range text {
 		if !unicode.IsPrint(r) {
