@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lni/dragonboat/v4/config"
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
@@ -96,6 +97,8 @@ func (in *instance) run(ctx context.Context) error {
 		Expect: expect, Secret: secret, Logger: in.oracle.logger(in),
 	}
 	*seam.Of(&cfg) = seam.Seams{Listen: host.Listen, Dial: host.Dial, Lookup: in.network.Lookup}
+	// Each apply worker has a ticker, which costs CPU time in a bubble. These are enough to give each group of the test its own.
+	seam.Of(&cfg).HostConfig = func(hc *config.NodeHostConfig) { hc.Expert.Engine.ApplyShards = 4 }
 	send := in.handle
 
 	node, err := replicate.Start(cfg)
