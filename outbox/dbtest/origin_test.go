@@ -100,7 +100,9 @@ func TestTheJobOfAnotherServiceIsHeld(t *testing.T) {
 		time.Sleep(time.Minute + 2*time.Second)
 		require.Equal(t, []string{"invoice"}, billing.take("q", 1))
 		require.Equal(t, 1, shop.enqueued("q"))
-		require.Equal(t, 1, billing.log.count("several brokers use one outbox table"))
+		// The relay that stands by warns. Billing never does so if it has started during a hand-over.
+		const warning = "several brokers use one outbox table"
+		require.Equal(t, 1, max(shop.log.count(warning), billing.log.count(warning)))
 	})
 }
 
