@@ -453,6 +453,9 @@ func (q *queue) overflow() string {
 
 // mayBeFull reports whether a step may have met the limit of q. Clients cannot see how many bytes a queue holds.
 func (q *queue) mayBeFull(s *step) bool {
+	if q.has("x-max-length-bytes") {
+		return true
+	}
 	limit, ok := q.argument("x-max-length").Int()
 	return !ok || s.ID == frame.TxCommit || int64(max(s.before[q].ready+count(s.requeued, q), s.after[q].ready)) >= limit
 }
