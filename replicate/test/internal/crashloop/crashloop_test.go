@@ -285,6 +285,9 @@ func (p *program) parkTheGuiltyJob() {
 	}
 	p.fill(q, append(soundIDs(), guilty)...)
 	p.crashLoop(4*time.Minute, 8)
+	// With three crashes, a suspect has its process to itself for a second. A longer sound job could share the last crash by chance, and
+	// the guilty job would rightly get another attempt.
+	p.takes = time.Second / 2
 	for crashes := 2; crashes < q.MaxCrashes; crashes++ {
 		run := p.work(1)
 		require.True(p, within(longestWait, func() bool { return see(p, func() bool { return p.poisoned }) }), "after crash %d", crashes)
