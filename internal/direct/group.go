@@ -21,6 +21,9 @@ type GroupLog interface {
 	Flush()
 	// Unconfirmed yields the commands that the log has given up when it closed.
 	Unconfirmed() iter.Seq[[]byte]
+	// JustHandedOver reports whether this node has taken the leadership over a moment ago, from a leader whose Replica.Serves was true.
+	// The group has then paused for no longer than an election timeout.
+	JustHandedOver() bool
 
 	// The other methods concern the whole node, and the broker calls them on the log of the metadata group.
 
@@ -57,6 +60,8 @@ type Replica interface {
 	AppendRevival(dst []byte) []byte
 	// Superseded says that a revival has begun. All proposals of this node have ended, and what it has seen of the log may be undone.
 	Superseded()
+	// Serves reports whether the broker leads the group, has renewed the leases that its election calls for, and is not impaired.
+	Serves() bool
 
 	// The node calls the other methods on the replica of the metadata group.
 

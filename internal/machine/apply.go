@@ -126,7 +126,7 @@ func (m *Machine) Apply(ref logapi.Ref, cmd []byte, out []Effect) (Applied, []Ef
 			out = m.setWall(c.Offset, 0, out)
 		}
 		mustDecode(kind, r.Done())
-		out = m.open(lost, out)
+		out = m.open(opening{lost: lost, interrupted: lost || m.Shared}, out) // otherwise the broker is closing
 		res.Answer.Code = AnswerNumber + uint64(m.session)
 	case model.CmdLead, model.CmdMember, model.CmdDropSession, model.CmdPrepare, model.CmdPlace, model.CmdTransfer, model.CmdForget,
 		model.CmdSeal, model.CmdRemoveSealed, model.CmdUnseal, model.CmdRevive, model.CmdCutOff, model.CmdNextTransfer:

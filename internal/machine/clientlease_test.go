@@ -111,6 +111,26 @@ func TestRestartsDoNotKeepAnUnclaimedConsumerForEver(t *testing.T) {
 	require.False(t, s.m.hasSectionFrom(firstDurableSection), "the section is gone")
 }
 
+func TestOnlyAnElectionRenewsTheLeaseOfAClient(t *testing.T) {
+	for _, c := range []struct {
+		rules   Rules
+		lease   time.Duration
+		renewed bool
+	}{
+		{RulesSafeDefaults, time.Minute, true},
+		{RulesSafeDefaults, NoRenewal, false},
+		{RulesResilience, NoRenewal, true}, // as on the replicas of an older release
+	} {
+		s := newLeased(t, model.Settings{AckDeadline: time.Hour}, 1)
+		s.m.SetRules(c.rules)
+		s.restartAfter(0)
+		s.now += model.Instant(testLease.Length / 2)
+		s.apply(AppendLead(nil, s.now, Clock{}, c.lease))
+		s.after(testLease.Length / 2)
+		require.Equal(t, c.renewed, s.q.Stats().Unacked == 1, "%+v", c)
+	}
+}
+
 func TestAPowerCutRepeatsNoEpochThatALeaseHasEnded(t *testing.T) {
 	s := newLeased(t, model.Settings{SingleActiveConsumer: true}, 1)
 	var epochs []uint64

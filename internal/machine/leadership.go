@@ -34,9 +34,15 @@ func aheadOfOpen(r wire.Reader, before model.Instant) model.Instant {
 	return decodeClock(&r).Ahead
 }
 
+// opening says what has preceded a new session.
+type opening struct {
+	lost        bool // the consumers of the last session were lost with their process
+	interrupted bool // no broker led the log for a while, so no client could claim its consumers
+}
+
 // open starts a new session. It removes all consumers except those of nodes and those with a lease, and requeues their messages. If the
 // consumers were lost, each of those messages counts a failure.
-func (m *Machine) open(lost bool, out []Effect) []Effect {
+func (m *Machine) open(how opening, out []Effect) []Effect {
 	m.session++
 	m.resumeFlows()
 	if !m.Shared {
@@ -53,8 +59,8 @@ func (m *Machine) open(lost bool, out []Effect) []Effect {
 	m.keepAwaited(m.Now)
 	for _, q := range m.Order {
 		q = m.queue(q.Def.ID)
-		out = q.leaveAll(func(c model.ConsumerID) bool { return !c.OfNode() }, lost, out)
-		if lost || m.Shared { // otherwise the broker is closing
+		out = q.leaveAll(func(c model.ConsumerID) bool { return !c.OfNode() }, how.lost, out)
+		if how.interrupted {
 			q.consumers.RenewUnclaimed(q.now)
 		}
 		q.beginLifetime()
@@ -66,8 +72,13 @@ func (m *Machine) open(lost bool, out []Effect) []Effect {
 // Opened reports whether a broker has led this log.
 func (m *Machine) Opened() bool { return m.session > 0 }
 
+// NoRenewal is the lease in the command of a leader to which the group was handed over. Nodes could renew and clients could claim all
+// along, so a longer lease would only delay the jobs of those that are lost.
+const NoRenewal time.Duration = 0
+
 // AppendLead appends the command with which a broker begins to lead a shared log: the Clock of the machine, and a lease. All nodes keep
-// their sessions for at least that lease, because none could renew while there was no leader. The answer is that of AppendOpen.
+// their sessions for at least that lease, because none could renew while there was no leader. Unless it is NoRenewal, the leases of
+// unclaimed consumers begin again too. The answer is that of AppendOpen.
 func AppendLead(dst []byte, at model.Instant, now Clock, lease time.Duration) []byte {
 	return wire.AppendUint64(now.appendTo(model.AppendHeader(dst, model.CmdLead, at)), uint64(lease))
 }
@@ -83,7 +94,8 @@ func (m *Machine) lead(r *wire.Reader, out []Effect) []Effect {
 	for i := range m.members.all {
 		m.members.all[i].until = max(m.members.all[i].until, m.Now+lease)
 	}
-	return m.open(false, m.setWall(c.Offset, 0, out))
+	handedOver := lease == model.Instant(NoRenewal) && m.rules.handoverRenewsNoLease()
+	return m.open(opening{interrupted: !handedOver}, m.setWall(c.Offset, 0, out))
 }
 
 // Lead appends the effects that a broker must carry out when it begins to lead this log: all earlier effects whose work is not done.

@@ -91,6 +91,7 @@ const (
 	//   - The publish of a handler may exceed the limits of a queue with Block (maxlength.go, transaction.go).
 	//   - A queue for unique messages does not record the stamp of an outbox's row that it drops (publish.go).
 	//   - A queue keeps the order of its deaths (deathorder.go), and all replicas know CmdNextTransfer and CmdNextMove.
+	//   - A leader to which its group was handed over renews no lease of a client (leadership.go).
 	RulesSafeDefaults
 
 	// RulesBaseline is the lowest version under which a broker takes calls. Lower versions only replay old logs.
@@ -338,6 +339,9 @@ func (r Rules) hasDefaultPriority() bool { return r >= RulesSafeDefaults }
 
 // parksOversized reports whether a reject with model.OversizedNote overrides DeadLetter.Discard.
 func (r Rules) parksOversized() bool { return r >= RulesSafeDefaults }
+
+// handoverRenewsNoLease reports whether a CmdLead with NoRenewal leaves the leases of unclaimed consumers as they are.
+func (r Rules) handoverRenewsNoLease() bool { return r >= RulesSafeDefaults }
 
 // needsLayout reports whether a snapshot must name the version, which plainLayout cannot.
 func (r Rules) needsLayout() bool { return r != RulesFirst }

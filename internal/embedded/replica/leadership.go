@@ -24,6 +24,7 @@ type Leadership struct {
 	letters   *DeadLetters
 
 	elected atomic.Bool // the engine has made this replica the leader
+	opened  atomic.Bool // it has opened a session since then; unlike sessionErr, this holds while the broker closes
 
 	// The replica lock guards the fields below.
 	leading      bool   // the replica acts as the leader; in a cluster that begins only when the node knows the time
@@ -67,6 +68,11 @@ func (l *Leadership) HasSession() bool {
 	return l.leading && l.sessionErr == nil && !l.state.ClosingLocked()
 }
 
+// Serves implements direct.Replica. A leader without a lease or with a sick disk may have kept others from renewing and claiming.
+func (r *Replica) Serves() bool {
+	return r.Leader.opened.Load() && !r.Joining() && !r.env.Disk.Status().State.Sick()
+}
+
 func (l *Leadership) resumingLocked() bool { return l.resuming }
 
 // win is called when the engine has made this replica the leader.
@@ -84,6 +90,7 @@ func (l *Leadership) lose() {
 	l.elected.Store(false)
 	l.state.Lock()
 	defer l.state.Unlock()
+	l.opened.Store(false)
 	if l.leading {
 		l.leading = false
 		l.letters.endTermLocked()
@@ -180,9 +187,13 @@ func (l *Leadership) proposeSession(term uint64) (logapi.Answer, error) {
 	if lease == 0 && !model.Near(now.Offset, before.Offset, minStep) {
 		how = commandlog.DurablyEarlyEvenIfFull // after a power cut, the next start would otherwise not count the time of this run
 	}
+	renewal := lease
+	if l.log.Group != nil && l.log.Group.JustHandedOver() {
+		renewal = machine.NoRenewal
+	}
 	answer, err := l.log.Call(context.Background(), how, func(dst []byte, at model.Instant) []byte {
 		if lease != 0 {
-			return machine.AppendLead(dst, at, now, lease)
+			return machine.AppendLead(dst, at, now, renewal)
 		}
 		return machine.AppendOpenWithClock(dst, at, l.env.Mode.Alone(), before, now)
 	})
@@ -233,6 +244,7 @@ func (l *Leadership) sessionOpenedLocked(session uint32) {
 	if !l.leading || l.state.ClosingLocked() || session <= l.session {
 		return
 	}
+	l.opened.Store(true)
 	l.session = session
 	l.lastConsumer = 0
 	l.consumers.EndWhereLocked(l.env.LostLog, func(id model.ConsumerID) bool { return id.Session() != session && !id.OfNode() })

@@ -91,6 +91,7 @@ func (GroupLog) Leader() logapi.Host                                   { return 
 func (GroupLog) Pin(func()) (logapi.Pinned, error)                     { return nil, errUnsupported }
 func (GroupLog) Flush()                                                {}
 func (GroupLog) Unconfirmed() iter.Seq[[]byte]                         { return func(func([]byte) bool) {} }
+func (GroupLog) JustHandedOver() bool                                  { return false }
 func (GroupLog) AwaitOthers()                                          {}
 func (GroupLog) Hurry()                                                {}
 func (GroupLog) Keep([]byte) error                                     { return nil }
@@ -122,4 +123,5 @@ func (noQueues) Features() []engine.Feature                           { return n
 func (noQueues) Shards() []uint64                                     { return nil }
 func (noQueues) Needs() []logapi.Need                                 { return nil }
 func (noQueues) Apart() [][]uint64                                    { return nil }
+func (noQueues) Serves() bool                                         { return false }
 func (noQueues) Joining() bool                                        { return false }

@@ -30,6 +30,16 @@ func (l *Log) MayLead(named bool) bool {
 	return l.env.Cluster.VotesIn(l.groupID, l.env.NodeID)
 }
 
+// Serves implements handover.Log.
+func (l *Log) Serves() bool { return l.Machine().Serves() }
+
+// JustHandedOver implements direct.GroupLog.
+func (l *Log) JustHandedOver() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return time.Now().Before(l.smoothUntil)
+}
+
 // ProposeNote proposes a note, and reports whether Dragonboat has taken it.
 func (l *Log) ProposeNote(n raftentry.Note) bool {
 	_, err := l.env.Host.Propose(l.session, n.Encode(), l.env.Timing.Request())

@@ -78,6 +78,7 @@ func (l *Log) accept(epoch uint64) {
 	ok := l.ownEpoch == epoch && l.replica.EpochLocked() == epoch && !l.closing && (l.stream != 0 || len(l.inFlight) == 0)
 	if ok {
 		l.epoch = epoch
+		l.smoothUntil = l.handover.SmoothUntil(epoch)
 	}
 	if ok && l.stream == 0 {
 		l.seq = 0

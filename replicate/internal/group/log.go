@@ -106,6 +106,7 @@ type Log struct {
 	termScope     termScope
 	gauge         gauge
 	notes         []raftentry.Note // applied, but not passed to the handover yet
+	smoothUntil   time.Time        // handover.Handover.SmoothUntil for the last epoch that this node has led
 	epoch         uint64           // the epoch in which proposals are accepted; 0 if this node does not lead
 	askedEpoch    uint64           // the epoch that this node last tried to open
 	ownEpoch      uint64           // the epoch that this node last opened

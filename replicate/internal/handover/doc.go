@@ -12,7 +12,11 @@
 // A node that is down or lags does not answer. The successor then waits until no entry has been applied for 2 RTT.
 // If the leader is leaving and the successor that it named is not willing, the first willing node takes its place.
 //
-// Notes change no state, and only speed depends on them. A note that is lost, late or repeated costs a pause at worst.
+// An election renews leases, since nobody could use the group for a while. A handover must not, or each would delay the jobs of the dead.
+// But a leader that was just elected may hand over before it has renewed them. So a leader that has been serving says so in a further
+// note, and without that note its successor counts as elected (Handover.SmoothUntil).
+//
+// Notes change no state. A note that is lost, late or repeated costs a pause or a renewal at worst.
 //
 // The package has no goroutines, no locks and no clock: the log of the group calls Handover.Step.
 package handover

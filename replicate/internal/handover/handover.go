@@ -27,6 +27,8 @@ type Handover struct {
 
 	// These fields describe the last call that this replica has applied.
 	call       raftentry.Note
+	calledAt   time.Time        // when this replica has applied it
+	served     bool             // the leader has sent NoteServing
 	until      time.Time        // batches are held back until then; zero if no call is open
 	answers    []raftentry.Note // the answers so far, in the order of the log
 	replied    bool             // this node has sent its answer
@@ -59,6 +61,9 @@ type Log interface {
 
 	// MayLead reports whether this node may become the leader. named says that the leader has asked for this very node.
 	MayLead(named bool) bool
+
+	// Serves reports whether this node has been doing the work of the leader. See direct.Replica.
+	Serves() bool
 
 	// ReplicaCount counts the nodes that apply the log, and OtherVoters returns those that vote, without this node.
 	ReplicaCount() int
@@ -120,14 +125,31 @@ func (h *Handover) Step(s Status, notes []raftentry.Note, now time.Time) (held b
 		return false
 	}
 	if !h.replied {
-		answer := raftentry.Note{Verb: raftentry.NoteWilling, Term: h.call.Term, Call: h.call.Call, Node: h.self}
-		if s.Leads || s.Leaving || s.Closing || !h.log.MayLead(h.call.Node == answer.Node) {
-			answer.Verb = raftentry.NoteUnwilling
-		}
-		h.replied = h.log.ProposeNote(answer)
+		h.reply(s)
 	}
 	h.succeed(s, now)
 	return true
+}
+
+// reply answers the open call.
+func (h *Handover) reply(s Status) {
+	if s.Leads && h.log.Serves() {
+		h.log.ProposeNote(raftentry.Note{Verb: raftentry.NoteServing, Term: h.call.Term, Call: h.call.Call, Node: h.self})
+	}
+	answer := raftentry.Note{Verb: raftentry.NoteWilling, Term: h.call.Term, Call: h.call.Call, Node: h.self}
+	if s.Leads || s.Leaving || s.Closing || !h.log.MayLead(h.call.Node == answer.Node) {
+		answer.Verb = raftentry.NoteUnwilling
+	}
+	h.replied = h.log.ProposeNote(answer)
+}
+
+// SmoothUntil is called when this node has become the leader of a term. It returns the time by which the node must begin to serve, for
+// the change to be no interruption. That is the zero time unless a leader that was serving has handed the group over.
+func (h *Handover) SmoothUntil(term uint64) time.Time {
+	if !h.asked || !h.served || term != h.call.Term+1 {
+		return time.Time{}
+	}
+	return h.calledAt.Add(h.timing.Transfer())
 }
 
 func (h *Handover) callFor(s Status, verb byte, successor uint64, now time.Time) {
@@ -159,10 +181,16 @@ func (h *Handover) handleNote(s Status, n raftentry.Note, now time.Time) {
 		if n.Term == s.Term && n != h.call && h.until.IsZero() {
 			h.until = now.Add(h.timing.Election())
 			h.call = n
+			h.calledAt = now
+			h.served = false
 			h.indexSince = now
 			h.answers = nil
 			h.replied = false
 			h.asked = false
+		}
+	case raftentry.NoteServing:
+		if n.Call == h.call.Call {
+			h.served = true
 		}
 	case raftentry.NoteWilling, raftentry.NoteUnwilling:
 		if n.Call == h.call.Call && !slices.Contains(h.answers, n) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4"
+	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/timing"
@@ -27,6 +28,7 @@ type fakeLog struct {
 	transferErr error
 	lag         uint64
 	nonVoting   bool
+	serves      bool
 }
 
 func newFakeLog() *fakeLog {
@@ -48,6 +50,7 @@ func (l *fakeLog) TransferTo(node uint64) error {
 func (l *fakeLog) AppliedIndex() uint64  { return 0 }
 func (l *fakeLog) Lag() uint64           { return l.lag }
 func (l *fakeLog) MayLead(bool) bool     { return !l.nonVoting }
+func (l *fakeLog) Serves() bool          { return l.serves }
 func (l *fakeLog) ReplicaCount() int     { return 3 }
 func (l *fakeLog) OtherVoters() []uint64 { return []uint64{2, 3} }
 
@@ -157,5 +160,38 @@ func TestAnOpenCallDelaysACloseOnlyUntilItsTimeout(t *testing.T) {
 	}
 	if l.DelaysClose(l.status, l.now.Add(max(timeouts.Election(), timeouts.Transfer()))) {
 		t.Error("Close waits for ever")
+	}
+}
+
+func TestOnlyALeaderThatServesSaysSo(t *testing.T) {
+	for _, serves := range []bool{false, true} {
+		l := newFakeLog()
+		l.status.Leads = true
+		l.serves = serves
+		l.apply(offer)
+		require.Equal(t, serves, l.proposed[0] == answer(raftentry.NoteServing, 1))
+	}
+}
+
+func TestWhichHandoverIsSmooth(t *testing.T) {
+	serving := []raftentry.Note{answer(raftentry.NoteServing, 2)}
+	for name, c := range map[string]struct {
+		notes  []raftentry.Note
+		lag    uint64
+		term   uint64
+		smooth bool
+	}{
+		"from a leader that serves":     {notes: serving, term: 6, smooth: true},
+		"from another leader":           {term: 6},
+		"after a failed attempt":        {notes: serving, term: 7},
+		"elected before it has applied": {notes: serving, lag: 1, term: 6},
+	} {
+		l := newFakeLog()
+		l.lag = c.lag
+		l.apply(offer)
+		l.apply(c.notes...)
+		l.apply(answer(raftentry.NoteWilling, 1), answer(raftentry.NoteUnwilling, 2), answer(raftentry.NoteWilling, 3))
+		require.Equal(t, c.smooth, l.SmoothUntil(c.term).After(l.now), name)
+		require.False(t, l.SmoothUntil(c.term).After(l.now.Add(timeouts.Transfer())), name)
 	}
 }

@@ -7,12 +7,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	serving "github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
+	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
 // Goal: a client keeps its deliveries when it moves to another node. Method: each node has a server, and the test plays the load balancer.
@@ -128,6 +131,67 @@ func TestTheJobsOfADeadClientOutliveItsNodeForOneLease(t *testing.T) {
 		c.equal("1", brokertest.Stats(t, b.at(1), c.q).Unacked)
 		until(t, "the job is requeued", func() bool { return brokertest.Stats(t, b.at(1), c.q).Ready == 1 })
 	})
+}
+
+// handOverAll makes a node take over every group, as leader balancing does.
+func (b *brokers) handOverAll(t *testing.T, i int) {
+	for _, l := range partsOf(b.nodes[i]).groups.AllHosted() {
+		until(t, "the group is handed over", func() bool {
+			leader, term := l.LedBy()
+			if leader != b.nodes[i].Node() {
+				l.WantLead(term)
+			}
+			return leader == b.nodes[i].Node()
+		})
+	}
+}
+
+func TestHandoversDoNotDelayTheJobsOfALostClient(t *testing.T) {
+	for name, x := range map[string]struct {
+		stop      func(*testing.T, *brokers)
+		nodeLease time.Duration // how long the others take to end the session of the node
+	}{
+		"closed":  {func(t *testing.T, b *brokers) { b.close(t, 0) }, 0},
+		"crashed": {func(t *testing.T, b *brokers) { t.Cleanup(b.drop(0)) }, timing.MinLease},
+	} {
+		simulateCase(t, name, func(t *testing.T) {
+			b, c := startGroups(t, 1), newCallers(t)
+			_, client := newBalancer(t, b.all)
+			holdOne(t, c, client)
+			b.handOverAll(t, 1)
+			x.stop(t, b)
+			lost := time.Now()
+			for turn := 0; time.Since(lost) < x.nodeLease+clientLease*3/4; turn++ {
+				time.Sleep(clientLease / 8)
+				b.handOverAll(t, 2-turn%2)
+			}
+			until(t, "the job is requeued", func() bool { return brokertest.Stats(t, b.at(1), c.q).Unacked == 0 })
+			require.LessOrEqual(t, time.Since(lost), x.nodeLease+clientLease*5/4)
+		})
+	}
+}
+
+func TestOnlyAnElectionRenewsTheLeaseOfALostClient(t *testing.T) {
+	for name, x := range map[string]struct {
+		stopLeader func(*testing.T, *brokers)
+		unacked    int
+	}{
+		"shutdown": {func(t *testing.T, b *brokers) { b.close(t, 1) }, 0},
+		"crash":    {func(t *testing.T, b *brokers) { t.Cleanup(b.drop(1)) }, 1},
+	} {
+		simulateCase(t, name, func(t *testing.T) {
+			b, c := startGroups(t, 1), newCallers(t)
+			l, client := newBalancer(t, b.all)
+			holdOne(t, c, client)
+			b.handOverAll(t, 1)
+			c.ok(l.servers[0].Shutdown(c.ctx))
+			lost := time.Now()
+			time.Sleep(clientLease / 2)
+			x.stopLeader(t, b)
+			time.Sleep(time.Until(lost.Add(clientLease * 5 / 4)))
+			require.Equal(t, x.unacked, brokertest.Stats(t, b.at(0), c.q).Unacked)
+		})
+	}
 }
 
 func TestAClusterHasOneIdentity(t *testing.T) {
