@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/replicate"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // Goal: whatever crosses Raft groups arrives once and in order, and waits only for its own target. Method: each kind of transfer meets each
@@ -319,5 +320,31 @@ func TestDeadLetterOvertakesTheBurstOfAnotherQueue(t *testing.T) {
 		goOn()
 		b.awaitStats("target", ready(many+1))
 		b.nodes.forgets(b.callers, "target")
+	})
+}
+
+// A commit takes 30 ms or more, so a forwarder that waited for each dead letter would move about 30 a second.
+func TestForwarderCatchesUpUnderSustainedLoad(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		const perSecond = 1000
+		b := newBurst(t, nil)
+		testkit.NetworkOf(t).SlowDown()
+		batch := slices.Repeat([]bourse.Message{{RoutingKey: "source", TTL: time.Millisecond}}, perSecond/4)
+		ticker := time.NewTicker(time.Second / 4)
+		defer ticker.Stop()
+		dyingAfter := func(seconds int) int {
+			for range 4 * seconds {
+				b.ok(b.all[0].PublishBatch(b.ctx, batch))
+				<-ticker.C
+			}
+			return b.awaitStats("source", func(bourse.QueueStats) bool { return true }).Dying
+		}
+
+		_, goOn := b.nodes.holdTransfer(1)
+		defer goOn()
+		require.Greater(t, dyingAfter(3), 2*perSecond)
+		goOn()
+		require.LessOrEqual(t, dyingAfter(5), 2*len(batch))
+		b.awaitStats("target", ready(8*perSecond))
 	})
 }
