@@ -163,12 +163,21 @@ const (
 // awaitSettlements waits until the messages that the channel has requeued are back in their queues, and those that it has rejected are
 // dead-lettered. It ignores errors: there is nothing to wait for then, and the next call of the broker reports the cause.
 func (ch *channel) awaitSettlements() {
-	if len(ch.unsettled) == 0 {
-		return
+	if len(ch.unsettled) > 0 {
+		ch.conn.awaitSettlementsOf(ch)
 	}
-	c := ch.conn
+}
+
+// awaitSettlementsOf is awaitSettlements for several channels, with one timeout for all.
+func (c *connection) awaitSettlementsOf(channels ...*channel) {
 	ctx, cancel := c.timers.within(c.ctx, deadLetterTimeout)
 	defer cancel()
+	for _, ch := range channels {
+		ch.awaitUnsettled(ctx)
+	}
+}
+
+func (ch *channel) awaitUnsettled(ctx context.Context) {
 	for queue := range ch.unsettled {
 		if ch.awaitDeadLetters(ctx, queue) {
 			delete(ch.stuck, queue)

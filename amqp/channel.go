@@ -100,7 +100,7 @@ func (ch *channel) onFrame(head frame.Head, payload []byte) (err error) {
 	}
 	// The client may react as soon as it receives channel.close, so its deliveries are requeued first.
 	first := ch.markClosing()
-	ch.tearDown(false)
+	ch.tearDown()
 	if first {
 		ch.conn.send(ch.id, e.method(frame.ChannelClose, m.ID))
 	}
@@ -191,7 +191,7 @@ func (ch *channel) onClose(*frame.Method) error {
 // answer the server's close, and others just open the channel again.
 func (ch *channel) onFrameWhileClosing(head frame.Head, payload []byte) error {
 	m := &ch.conn.method
-	ch.tearDown(false)
+	ch.tearDown()
 	switch {
 	case head.Type != frame.TypeMethod || m.Decode(payload) != nil:
 	case m.ID == frame.ChannelClose:
@@ -207,7 +207,7 @@ func (ch *channel) onFrameWhileClosing(head frame.Head, payload []byte) error {
 }
 
 func (ch *channel) remove() {
-	ch.tearDown(false)
+	ch.tearDown()
 	ch.conn.mu.Lock()
 	defer ch.conn.mu.Unlock()
 	delete(ch.conn.channels, ch.id)

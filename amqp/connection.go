@@ -423,7 +423,10 @@ func (c *connection) tearDown(lost bool) {
 		ch.suspendSources()
 	}
 	for _, ch := range channels {
-		ch.tearDown(lost)
+		ch.end(lost)
+	}
+	if !lost {
+		c.awaitSettlementsOf(channels...)
 	}
 	c.vhost.deleteQueuesOf(c)
 }

@@ -220,7 +220,7 @@ func (ch *channel) onQueueDelete(m *frame.Method) error {
 	if err != nil && !errors.Is(err, bourse.ErrNotFound) {
 		return r.explain(err)
 	}
-	c.vhost.forgetIfGone(r.name)
+	c.vhost.forgetIfGone(c.ctx, r.name)
 	ch.answer(m, &frame.Method{ID: frame.QueueDeleteOk, Messages: count32(n)})
 	return nil
 }

@@ -112,7 +112,7 @@ func (s *source) onQueueGone(why error) {
 	if !first {
 		return
 	}
-	c.vhost.forgetIfGone(k.queue)
+	c.vhost.forgetIfGone(c.delivering, k.queue)
 	if c.client.cancelNotify {
 		ch.send(&frame.Method{ID: frame.BasicCancel, ConsumerTag: k.tag, NoWait: true})
 	}
@@ -199,6 +199,6 @@ func (s *source) close() {
 	c.mu.Unlock()
 	if open {
 		_ = s.subscription.Close() // if the broker has failed, it requeues at its next start
-		c.vhost.forgetIfGone(k.queue)
+		c.vhost.forgetIfGone(c.delivering, k.queue)
 	}
 }

@@ -39,9 +39,14 @@ func (ch *channel) abandon(sources []*source, byClient bool) {
 	})
 }
 
-// tearDown ends the consumers, requeues all unacked deliveries, and rolls back an open transaction. lost means that the client has
-// vanished.
-func (ch *channel) tearDown(lost bool) {
+// tearDown ends a channel whose connection stays open, and waits for its settlements.
+func (ch *channel) tearDown() {
+	ch.end(false)
+	ch.awaitSettlements()
+}
+
+// end ends the consumers, requeues all unacked deliveries, and rolls back an open transaction. lost means that the client has vanished.
+func (ch *channel) end(lost bool) {
 	if ch.tornDown {
 		return
 	}
@@ -82,9 +87,6 @@ func (ch *channel) tearDown(lost bool) {
 			}
 		}
 	})
-	if !lost {
-		ch.awaitSettlements()
-	}
 }
 
 // suspendSources stops the queues' deliveries to a channel whose connection ends. Otherwise they would assign it messages that the other

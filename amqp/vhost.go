@@ -3,7 +3,6 @@ package amqp
 import (
 	"context"
 	"errors"
-	"hash/crc32"
 	"maps"
 	"slices"
 	"sync"
@@ -36,7 +35,7 @@ type vhost struct {
 
 	// names are locks, chosen by the hash of a queue's name. They serialize the creation and deletion of a queue, so that owners stays in
 	// step with the broker. They are held during calls of the broker. A goroutine holds at most one, and takes it before mu.
-	names [64]sync.Mutex
+	names nameLocks
 
 	mu      sync.Mutex // guards the fields below; only checkSession takes another lock under it, inside the broker
 	owners  map[string]*connection
@@ -47,6 +46,7 @@ type vhost struct {
 
 func newVHost(s *Server, name string, b *bourse.Broker) *vhost {
 	v := &vhost{server: s, name: name, broker: b, remote: remoteOf(b), owners: map[string]*connection{}, abandoned: map[string]bool{}}
+	v.names = newNameLocks()
 	ctx, cancel := v.briefly()
 	defer cancel()
 	_ = v.learnNode(ctx) // unavailable tries again, and admits no client until it succeeds
@@ -103,8 +103,8 @@ func (v *vhost) readQueue(name string) (bourse.Queue, error) {
 }
 
 // isGone reports whether the broker says that a queue does not exist. It is false if the broker does not answer.
-func (v *vhost) isGone(queue string) bool {
-	ctx, cancel := v.briefly()
+func (v *vhost) isGone(ctx context.Context, queue string) bool {
+	ctx, cancel := backend.PartsOf(v.broker).Backend.Briefly(backend.LocalView(ctx))
 	defer cancel()
 	_, err := v.broker.QueueContext(ctx, queue)
 	return errors.Is(err, bourse.ErrNotFound)
@@ -145,21 +145,10 @@ func asUnavailable(cause error) error {
 func (v *vhost) queue(name string) resource    { return resource{"queue", name, v.name} }
 func (v *vhost) exchange(name string) resource { return resource{"exchange", name, v.name} }
 
-// lockName locks one name or several. A goroutine must not call it again before it has unlocked them.
-func (v *vhost) lockName(names ...string) (unlock func()) {
-	var needed [len(v.names)]bool
-	for _, name := range names {
-		needed[crc32.ChecksumIEEE([]byte(name))%uint32(len(v.names))] = true
-	}
-	each := func(f func(*sync.Mutex)) {
-		for i := range needed {
-			if needed[i] {
-				f(&v.names[i])
-			}
-		}
-	}
-	each((*sync.Mutex).Lock)
-	return func() { each((*sync.Mutex).Unlock) }
+// lockName locks a name. A goroutine must not call it again before it has unlocked that name.
+func (v *vhost) lockName(name string) (unlock func()) {
+	unlock, _ = v.names.lock(context.Background(), name) // only the end of the context fails it
+	return unlock
 }
 
 // cleanUp makes a call that no client waits for, and that must outlive the connection which caused it. It returns false if the
@@ -254,26 +243,36 @@ const queuesPerDeletion = 256
 // tries again.
 func (v *vhost) deleteAbandoned(names []string) {
 	for some := range slices.Chunk(names, queuesPerDeletion) {
-		if !v.deleteSomeAbandoned(some) {
+		if !v.cleanUp(v.queue(some[0]), func(ctx context.Context) error { return v.deleteSomeAbandoned(ctx, some) }) {
 			return
 		}
 	}
 }
 
-func (v *vhost) deleteSomeAbandoned(names []string) bool {
-	defer v.lockName(names...)()
+// deleteSomeAbandoned takes the context of cleanUp, which must limit the wait for the locks too. Without a quorum their holders wait in
+// vain, so the connections that end together would each add a timeout.
+func (v *vhost) deleteSomeAbandoned(ctx context.Context, names []string) error {
+	unlock, err := v.names.lock(ctx, names...)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	v.mu.Lock()
 	names = slices.DeleteFunc(names, func(name string) bool { return !v.abandoned[name] })
+	sessionEnded := v.currentSession() != v.session // and the queues with it
 	v.mu.Unlock()
-	if len(names) > 0 && !v.cleanUp(v.queue(names[0]), func(ctx context.Context) error { return v.deleteExclusive(ctx, names) }) {
-		return false
+	if sessionEnded {
+		return nil
+	}
+	if err := v.deleteExclusive(ctx, names); err != nil {
+		return err
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, name := range names {
 		delete(v.abandoned, name)
 	}
-	return true
+	return nil
 }
 
 // deleteExclusive deletes those of the queues that are exclusive, and belong to the session of the broker.
@@ -304,13 +303,17 @@ func (v *vhost) deleteExclusive(ctx context.Context, names []string) error {
 	return errors.Join(v.deleteExclusive(ctx, names[:half]), v.deleteExclusive(ctx, names[half:]))
 }
 
-// forgetIfGone drops the owner of a queue that does not exist any more.
-func (v *vhost) forgetIfGone(queue string) {
+// forgetIfGone drops the owner of a queue that does not exist any more. If ctx ends first, that is left to sweep or deleteQueuesOf.
+func (v *vhost) forgetIfGone(ctx context.Context, queue string) {
 	if v.ownerOf(queue) == nil {
 		return
 	}
-	defer v.lockName(queue)()
-	if v.isGone(queue) {
+	unlock, err := v.names.lock(ctx, queue)
+	if err != nil {
+		return
+	}
+	defer unlock()
+	if v.isGone(ctx, queue) {
 		v.checkSession()
 		v.mu.Lock()
 		defer v.mu.Unlock()
@@ -321,16 +324,19 @@ func (v *vhost) forgetIfGone(queue string) {
 // sweep forgets the owners of exclusive queues that were deleted without the server's knowledge, for example by Queue.Expires. It also
 // deletes the abandoned queues.
 func (v *vhost) sweep() {
+	running := v.server.running
 	v.mu.Lock()
 	names := slices.Collect(maps.Keys(v.owners))
 	abandoned := slices.Collect(maps.Keys(v.abandoned))
 	v.mu.Unlock()
 	for _, name := range names {
-		if v.isGone(name) {
-			v.forgetIfGone(name)
+		if v.isGone(running, name) {
+			v.forgetIfGone(running, name)
 		}
 	}
-	v.deleteAbandoned(abandoned)
+	if running.Err() == nil { // Shutdown would wait for each virtual host in turn
+		v.deleteAbandoned(abandoned)
+	}
 }
 
 // findExchange returns the exchange with that name. If there is none, the error matches bourse.ErrNoExchange.

@@ -20,6 +20,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
 // ownerFault begins a fault, and returns what ends it.
@@ -431,5 +432,28 @@ func TestAMQPClientDeclaresItsQueueAgainAtAnotherNode(t *testing.T) {
 		r.ok(err)
 		_, err = second.QueueDeclare("q", false, false, true, false, nil)
 		r.ok(err)
+	})
+}
+
+// Each connection has several consumers, whose ends wait for the quorum too.
+func TestAMQPShutdownWithoutAQuorumEndsWithTheLease(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		r := newLocalRoom(t)
+		server, dial := r.amqpServer(r.owner)
+		for range 4 {
+			channel := dial()
+			for i := range 32 {
+				exclusive := i%4 != 0
+				q, err := channel.QueueDeclare("", false, !exclusive, exclusive, false, nil)
+				r.ok(err)
+				_, err = channel.Consume(q.Name, "", false, false, false, false, nil)
+				r.ok(err)
+			}
+		}
+		r.ok(r.sender.broker.Close())
+		r.ok(r.third.broker.Close())
+		began := time.Now()
+		_ = server.Shutdown(r.ctx) // it may have to cut connections
+		require.Less(t, time.Since(began), timing.MinLease)
 	})
 }

@@ -79,6 +79,12 @@ func (r *localRoom) awaitDeleted(queue string) {
 }
 
 func (r *localRoom) amqpChannel(in *instance) *amqp091.Channel {
+	_, dial := r.amqpServer(in)
+	return dial()
+}
+
+// amqpServer starts a server. dial returns the channel of a new connection to it.
+func (r *localRoom) amqpServer(in *instance) (_ *amqp.Server, dial func() *amqp091.Channel) {
 	server, err := amqp.NewServer(in.broker, amqp.Options{Login: amqp.Users(map[string]string{"u": "p"}), AllowPlaintext: true})
 	r.ok(err)
 	address := freeAddress(r.t)
@@ -86,14 +92,16 @@ func (r *localRoom) amqpChannel(in *instance) *amqp091.Channel {
 	r.ok(err)
 	go func() { _ = server.Serve(port) }() // ends with Shutdown
 	r.t.Cleanup(func() { _ = server.Shutdown(context.Background()) })
-	conn, err := amqp091.DialConfig("amqp://u:p@"+address, amqp091.Config{
-		Dial: func(_, address string) (net.Conn, error) { return r.network.Dial(r.ctx, address) },
-	})
-	r.ok(err)
-	r.t.Cleanup(func() { _ = conn.Close() })
-	channel, err := conn.Channel()
-	r.ok(err)
-	return channel
+	return server, func() *amqp091.Channel {
+		conn, err := amqp091.DialConfig("amqp://u:p@"+address, amqp091.Config{
+			Dial: func(_, address string) (net.Conn, error) { return r.network.Dial(r.ctx, address) },
+		})
+		r.ok(err)
+		r.t.Cleanup(func() { _ = conn.Close() })
+		channel, err := conn.Channel()
+		r.ok(err)
+		return channel
+	}
 }
 
 // entries returns how many entries the Raft groups of queues have had.
