@@ -399,6 +399,30 @@ func TestCSVHasTheStateOfEachJob(t *testing.T) {
 	equal(t, "cells", strings.Join(got, ","), "dead,1,1,mail,rejected,no user,later,0,0,2031-02-03T04:05:00Z,done,7,7,acme")
 }
 
+// A job is also delivered when no handler is free, when no worker knows its kind, and before each snooze.
+func TestADeliveryThatWasRequeuedIsNoAttempt(t *testing.T) {
+	s := newSite(t, bourse.Options{})
+	s.declare(bourse.JobQueue("mail"), bourse.Queue{Name: "plain"})
+	p := s.open("")
+	for _, queue := range []string{"mail", "plain"} {
+		s.put(queue, bourse.Message{ID: "passed"})
+		for range 3 {
+			s.check(s.take(queue).Release(0))
+		}
+		testenv.Until(t, func() bool { return s.stats(queue).Released == 3 })
+		p.visit(queueAddress(queue))
+		p.see(".messages", "passed waiting 0 B")
+		p.click(".messages", "passed")
+		p.see(".facts", "Attempts none", "Deliveries 3")
+
+		s.take(queue)
+		p.visit(queueAddress(queue))
+		p.see(".messages", "passed running 1 0 B")
+		p.click(".messages", "passed")
+		p.see(".facts", "Attempts 1, 0 failed", "Deliveries 4")
+	}
+}
+
 func TestAManualRunIsFound(t *testing.T) {
 	s := mailSite(t)
 	s.declare(bourse.Schedule{Name: "nightly", Every: time.Hour, Message: bourse.Message{RoutingKey: "mail"}})

@@ -19,8 +19,11 @@ const outcomes = new Map([
 export const attemptsOf = ({ attempts }) => attempts?.at(-1).number ?? 0;
 export const failuresOf = ({ attempts }) => attempts?.findLast((a) => outcomes.get(a.outcome)?.tone === "error")?.number ?? 0;
 
-// attemptsInList takes a row of the list. A queue without a history has no attempts, but counts the deliveries. A dead letter does so anew.
-export const attemptsInList = (job) => attemptsOf(job) || job.deliveries || (job.died_in && job.deaths[0].failures) || 0;
+// attemptsInQueue takes a message or a row of the list. Its deliveries would also count those that no handler ran, as of an unknown kind.
+export const attemptsInQueue = ({ state, failures = 0 }) => failures + (state === "running" || state === "unacked" ? 1 : 0);
+
+// attemptsInList takes a row of the list. A queue without a history has no attempts, but counts the failures. A dead letter does so anew.
+export const attemptsInList = (job) => attemptsOf(job) || attemptsInQueue(job) || (job.died_in && job.deaths[0].failures) || 0;
 
 // attemptInBrief says how far the job of a JobTracker has come with its retries, such as "attempt 7 of 21 is due in 1 min".
 export function attemptInBrief({ live, record, status, settings, dead }, now) {

@@ -2,7 +2,7 @@
 
 import { activityInBrief } from "../activity.js";
 import { href } from "../address.js";
-import { attemptsOf, failuresOf } from "../attempts.js";
+import { attemptsInQueue, attemptsOf, failuresOf } from "../attempts.js";
 import { h } from "../dom.js";
 import { bytes, duration, limit, moment, number, retryPause, text } from "../format.js";
 import { exchangeLink, facts, panel, queueLink, shardLink } from "../parts.js";
@@ -17,10 +17,10 @@ export function detailsPanel(job, shown, now) {
   return panel("Details", facts(pairs.filter(([label], i) => pairs.findIndex(([first]) => first === label) === i)));
 }
 
-// A dead letter counts its deliveries anew, so without a record its attempts are those before its death.
+// A dead letter counts its failures anew, so without a record its attempts are those before its death.
 function attemptsInBrief({ record, dead }, m) {
   if (record?.attempts) return `${number(attemptsOf(record))}, ${number(failuresOf(record))} failed`;
-  if (m.deliveries > 0) return `${number(m.deliveries)}, ${number(m.failures)} failed`;
+  if (attemptsInQueue(m) > 0) return `${number(attemptsInQueue(m))}, ${number(m.failures ?? 0)} failed`;
   if (dead) return m.deaths?.[0].failures > 0 ? `${number(m.deaths[0].failures)} failed` : null;
   return m.finished ? null : "none";
 }
@@ -29,7 +29,7 @@ function messageDetails(job, m, now) {
   const at = (time) => time && moment(time, now);
   const alike = (name) => m[name] && h("a", { href: href("jobs", { [name]: m[name] }) }, text(m[name]));
   const diedIn = job.dead && job.live && m.state !== "dying" && m.deaths?.[0].queue;
-  const ownAttempts = !job.record?.attempts && (!job.dead || m.deliveries > 0);
+  const ownAttempts = !job.record?.attempts && (!job.dead || attemptsInQueue(m) > 0);
   return [
     ["Kind", alike("kind")],
     ["Queue", queueLink(diedIn || job.queue)],
@@ -37,6 +37,7 @@ function messageDetails(job, m, now) {
     ["Flow", m.flow && flowLink(m.flow)],
     ["Step", m.step && text(m.step)],
     ["Attempts", attemptsInBrief(job, m)],
+    ["Deliveries", m.deliveries > attemptsInQueue(m) && number(m.deliveries)],
     ["Retries", m.max_retries !== undefined && limit(m.max_retries)],
     ["Retry backoff", m.retry && retryPause(m.retry)],
     ["Earlier attempts", ownAttempts && m.deaths?.[0].failures > 0 && `${number(m.deaths[0].failures)} failed`],
