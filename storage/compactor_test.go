@@ -8,12 +8,10 @@ import (
 	"io"
 	"math/rand"
 	"path/filepath"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -152,12 +150,11 @@ func (k *testOwner) do(t *testing.T, records ...ownerRecord) {
 	require.NoError(t, k.err)
 }
 
-// rest waits until the log has nothing to do, and returns what the directory takes and what of it is live.
+// rest waits until the log has nothing to do, and returns what the directory takes and what of it is live. It needs a bubble.
 func (k *testOwner) rest(t *testing.T, fs *MemFS) (used, live int64) {
 	t.Helper()
-	deadline := time.Now().Add(testenv.Limit)
-	for quiet := 0; quiet < 100; runtime.Gosched() {
-		require.True(t, time.Now().Before(deadline), "the log does not come to rest: %+v", k.l.Stats())
+	testenv.Until(t, func() bool {
+		synctest.Wait()
 		u, _ := k.l.reclaimer.measure()
 		segment := int64(k.l.opts.SegmentBytes)
 		k.mu.Lock()
@@ -171,11 +168,8 @@ func (k *testOwner) rest(t *testing.T, fs *MemFS) (used, live int64) {
 		k.l.state.Lock()
 		busy = busy || k.l.spares.freeCountLocked() > keptFreeFiles || k.l.spares.countLocked() < k.l.opts.Spare || !k.l.reserve.exists()
 		k.l.state.Unlock()
-		quiet++
-		if busy {
-			quiet = 0
-		}
-	}
+		return !busy
+	}, "the log comes to rest")
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, n := range k.size {
@@ -288,47 +282,45 @@ func TestCompactionKeepsSpaceSmall(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			fs := &MemFS{Volatile: true}
-			k := newTestOwner()
-			k.open(t, fs, segment)
-			fill(k)
-			used, live := k.rest(t, fs)
-			st := k.l.Stats()
-			k.mu.Lock()
-			saves := k.saves
-			k.mu.Unlock()
-			fmt.Printf("compaction: %s: %d KiB used, %d KiB live, %d records moved, %d KiB written, %d checkpoints\n",
-				name, used>>10, live>>10, st.Moved, st.Written>>10, saves)
-			require.LessOrEqual(t, used, 2*live+constant, "%+v", st)
-			require.Equal(t, len(k.at), int(st.Live))
-			require.InEpsilon(t, live, st.LiveBytes, 0.1)
-			k.check(t)
+			check := func(t *testing.T) {
+				fs := &MemFS{Volatile: true}
+				k := newTestOwner()
+				k.open(t, fs, segment)
+				defer func() { _ = k.l.Close() }() // after a failure, an open log would make the bubble panic
+				fill(k)
+				used, live := k.rest(t, fs)
+				st := k.l.Stats()
+				k.mu.Lock()
+				saves := k.saves
+				k.mu.Unlock()
+				fmt.Printf("compaction: %s: %d KiB used, %d KiB live, %d records moved, %d KiB written, %d checkpoints\n",
+					name, used>>10, live>>10, st.Moved, st.Written>>10, saves)
+				require.LessOrEqual(t, used, 2*live+constant, "%+v", st)
+				require.Equal(t, len(k.at), int(st.Live))
+				require.InEpsilon(t, live, st.LiveBytes, 0.1)
+				k.check(t)
 
-			// An idle log writes nothing. rest may return before the compactor's last check, hence the retries.
-			rested := false
-			for try := 0; try < 10 && !rested; try++ {
-				written := k.l.Stats().Written
 				k.l.Poke()
 				k.rest(t, fs)
-				rested = k.l.Stats().Written == written
-			}
-			require.True(t, rested, "%+v", k.l.Stats())
+				require.Equal(t, st.Written, k.l.Stats().Written, "an idle log writes nothing")
 
-			for range 2 { // from a checkpoint, and one that was written after that
+				for range 2 { // from a checkpoint, and one that was written after that
+					require.NoError(t, k.l.Close())
+					again := newTestOwner()
+					again.open(t, fs, segment)
+					require.Equal(t, k.at, again.at)
+					again.check(t)
+					k = again
+					k.do(t, ownerRecord{size: 10, sync: true})
+				}
+				for id := range k.at {
+					drop(k, id)
+				}
+				used, _ = k.rest(t, fs)
+				require.LessOrEqual(t, used, int64(constant), "%+v", k.l.Stats())
 				require.NoError(t, k.l.Close())
-				again := newTestOwner()
-				again.open(t, fs, segment)
-				require.Equal(t, k.at, again.at)
-				again.check(t)
-				k = again
-				k.do(t, ownerRecord{size: 10, sync: true})
 			}
-			for id := range k.at {
-				drop(k, id)
-			}
-			used, _ = k.rest(t, fs)
-			require.LessOrEqual(t, used, int64(constant), "%+v", k.l.Stats())
-			require.NoError(t, k.l.Close())
+			testenv.Within("a log that does not come to rest", func() { synctest.Test(t, check) })
 		})
 	}
 }
