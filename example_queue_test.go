@@ -50,8 +50,11 @@ func ExampleFairness() {
 // A rate limit applies to all consumers together. This one allows a hundred deliveries a day, in bursts of at most two.
 func ExampleRate() {
 	ctx := context.Background()
-	b := memory(bourse.Queue{Name: "calls", Rate: bourse.Rate{Deliveries: 100, Per: 24 * time.Hour, Burst: 2}})
+	clock := bourse.NewTestClock(time.Now())
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock})
+	check(err)
 	defer b.Close()
+	check(b.Declare(ctx, bourse.Queue{Name: "calls", Rate: bourse.Rate{Deliveries: 100, Per: 24 * time.Hour, Burst: 2}}))
 	for i := range 5 {
 		check(b.Publish(ctx, bourse.Message{RoutingKey: "calls", Body: fmt.Append(nil, "call ", i)}))
 	}
@@ -65,7 +68,7 @@ func ExampleRate() {
 		check(d.Ack())
 	}
 	st := must(b.QueueStatsContext(ctx, "calls"))
-	fmt.Println("next in", time.Until(st.HeldUntil).Round(time.Minute))
+	fmt.Println("next in", st.HeldUntil.Sub(clock.Now()).Round(time.Minute))
 	// Output:
 	// call 0
 	// call 1

@@ -40,16 +40,17 @@ type instance struct {
 	box  *outbox.Box
 	log  *logLines
 	tap  *tap
+
+	inBubble bool
 }
 
 // onEach runs f on each database, with an instance whose relay is not running yet.
 func onEach(t *testing.T, f func(t *testing.T, in *instance)) {
 	databases.Each(t, func(t *testing.T, d *databases.Database) {
-		run := func(t *testing.T) { f(t, newInstance(t, d)) }
 		if d.HasServer() {
-			run(t)
+			f(t, newInstance(t, d))
 		} else {
-			synctest.Test(t, run)
+			runInBubble(t, d, f)
 		}
 	})
 }
@@ -60,7 +61,15 @@ func inVirtualTime(t *testing.T, f func(t *testing.T, in *instance)) {
 		if d.HasServer() {
 			t.Skip("a server has no virtual time")
 		}
-		synctest.Test(t, func(t *testing.T) { f(t, newInstance(t, d)) })
+		runInBubble(t, d, f)
+	})
+}
+
+func runInBubble(t *testing.T, d *databases.Database, f func(t *testing.T, in *instance)) {
+	synctest.Test(t, func(t *testing.T) {
+		in := newInstance(t, d)
+		in.inBubble = true
+		f(t, in)
 	})
 }
 
@@ -171,7 +180,7 @@ func (in *instance) lead() (stop func() error) {
 func (in *instance) until(what string, done func() bool) {
 	in.t.Helper()
 	limit := testenv.Limit
-	if !in.data.HasServer() {
+	if in.inBubble {
 		limit = time.Minute
 	}
 	for began := time.Now(); !done(); time.Sleep(time.Millisecond + time.Since(began)/10) {

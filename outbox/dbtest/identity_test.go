@@ -105,12 +105,15 @@ func TestTheSameJob(t *testing.T) {
 	for _, s := range stories {
 		t.Run(s.name, func(t *testing.T) {
 			databases.Each(t, func(t *testing.T, d *databases.Database) {
-				tell := func(t *testing.T) { s.tell(newWorld(t, d)) }
 				if s.cluster || d.HasServer() {
-					tell(t)
-				} else {
-					synctest.Test(t, tell)
+					s.tell(newWorld(t, d))
+					return
 				}
+				synctest.Test(t, func(t *testing.T) {
+					w := newWorld(t, d)
+					w.inBubble = true
+					s.tell(w)
+				})
 			})
 		})
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/logapi"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // TB is the part of testing.TB that the cases use. Fatalf must not return.
@@ -42,7 +43,7 @@ type Harness struct {
 	LateLead bool
 
 	MaxCommand int           // length of the largest command to try; default 4 MiB
-	Patience   time.Duration // how long a case waits before it fails; default 30 s
+	Patience   time.Duration // how long a case waits before it fails; default testenv.Limit
 }
 
 // Case is one test of the suite.
@@ -68,7 +69,7 @@ type rig struct {
 
 func newRig(tb TB, h Harness) *rig {
 	h.MaxCommand = cmp.Or(h.MaxCommand, 4<<20)
-	h.Patience = cmp.Or(h.Patience, 30*time.Second)
+	h.Patience = cmp.Or(h.Patience, testenv.Limit)
 	r := &rig{TB: tb, Harness: h}
 	r.start()
 	tb.Cleanup(func() {

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/credential"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: two nodes connect exactly if they share a credential, and otherwise the error says what to do. Method: real handshakes on loopback
@@ -305,12 +306,10 @@ func TestConnectionsAreForgotten(t *testing.T) {
 	ca := newCA()
 	n := newNode(t, ca.issue(nil), ca)
 	says(t, "connect", connect(t, n, n).clientErr, "")
-	for end := time.Now().Add(time.Minute); len(n.tracked()) > 0; {
+	testenv.Until(t, func() bool {
 		runtime.GC()
-		if time.Now().After(end) {
-			t.Fatal("connections that nobody holds are still tracked")
-		}
-	}
+		return len(n.tracked()) == 0
+	}, "connections that nobody holds are forgotten")
 }
 
 func TestPeerWithoutALPNIsRefused(t *testing.T) {
