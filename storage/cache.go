@@ -53,14 +53,15 @@ type chunkCache struct {
 	_         [64]byte
 }
 
-// addChunk returns a new chunk that begins at offset in s and has room for a record of size bytes. It first evicts the oldest chunks while
-// the cache is too large, but keeps uncommitted chunks and previous, the chunk that was filled last. The caller holds the state lock.
+// addChunk returns a new chunk that begins at offset in s and has room for a record of size bytes. It first evicts the oldest chunks until
+// the new one fits, but keeps uncommitted chunks and previous, the chunk that was filled last. The caller holds the state lock.
 func (cc *chunkCache) addChunk(s *segment, offset, size int, previous *chunk) *chunk {
 	cc.mu.Lock()
 	defer cc.mu.Unlock()
 	cc.reach = cc.reachFrom(s, offset)
-	evicted, capacity := 0, cc.adaptCapacityLocked()
-	for evicted < len(cc.chunks) && cc.bytes > capacity && cc.chunks[evicted].pins == 0 && cc.chunks[evicted] != previous {
+	need := size + headerBytes + endBytes
+	evicted, room := 0, cc.adaptCapacityLocked()-max(need, cc.chunkSize)
+	for evicted < len(cc.chunks) && cc.bytes > room && cc.chunks[evicted].pins == 0 && cc.chunks[evicted] != previous {
 		c := cc.chunks[evicted]
 		cc.bytes -= len(c.mem)
 		if len(c.mem) == cc.chunkSize && len(cc.unused) < maxReusedChunks && !c.claims.taken.Load() {
@@ -72,7 +73,7 @@ func (cc *chunkCache) addChunk(s *segment, offset, size int, previous *chunk) *c
 	cc.starts = slices.Delete(cc.starts, 0, evicted)
 
 	c := &chunk{}
-	if need := size + headerBytes + endBytes; need > cc.chunkSize {
+	if need > cc.chunkSize {
 		c.mem = make([]byte, need)
 	} else if n := len(cc.unused); n > 0 {
 		c = cc.unused[n-1]

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -40,5 +41,21 @@ func TestCacheFollowsReads(t *testing.T) {
 	require.NotEmpty(t, taken)
 	for i, stale := range taken {
 		require.True(t, stale == nil, "slot %d", i)
+	}
+}
+
+// Goal: a large record takes the place of older ones, since a broker counts on CacheBytes for its memory limit.
+func TestCacheMakesRoomForALargeRecord(t *testing.T) {
+	const cacheBytes = 4 * chunkBytes
+	c := newCollector()
+	l, _ := open(t, "d", Options{FS: &MemFS{}, SegmentBytes: 8 * cacheBytes, CacheBytes: cacheBytes, Commit: c.commit})
+	defer l.Close()
+	for i, size := range append(slices.Repeat([]int{chunkBytes / 2}, 8), 2*chunkBytes, 1) {
+		require.NoError(t, l.Append(1, true, raw(make([]byte, size))))
+		written := c.wait(i + 1)
+		l.Keep(written[i].Pos, 1)
+		_, err := l.Read(written[i].Pos, size, nil)
+		require.NoError(t, err)
+		require.LessOrEqual(t, l.Stats().Cached, int64(cacheBytes), "after record %d", i)
 	}
 }
