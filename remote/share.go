@@ -74,6 +74,7 @@ type sharer struct {
 	dir       *sharedDir
 	log       *slog.Logger
 	sockets   accept.Sockets                // nil except in tests
+	tracer    backend.Tracer                // likewise
 	owned     atomic.Pointer[bourse.Broker] // after a takeover
 	joined    atomic.Bool                   // Share has returned
 	gone      atomic.Bool                   // the last attempt ended with errDirGone
@@ -85,7 +86,7 @@ func join(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := &sharer{opts: opts, dir: dir, log: logging.Detach(opts.Logger), sockets: accept.SocketsOf(ctx)}
+	g := &sharer{opts: opts, dir: dir, log: logging.Detach(opts.Logger), sockets: accept.SocketsOf(ctx), tracer: backend.TracerOf(ctx)}
 	defer logging.Flush(g.log)
 	socket := []client.Target{{Name: filepath.Join(opts.Dir, socketName), Dial: g.dial}}
 	b, err := connect(ctx, client.Config{
@@ -130,6 +131,7 @@ func (g *sharer) takeOver(ctx context.Context) (retryNow bool, err error) {
 	if g.joined.Load() { // A process that is starting asks for the bucket, as it would without the others.
 		ctx = backend.ForTakeover(ctx)
 	}
+	ctx = backend.WithTracer(ctx, g.tracer)
 	b, err := openAsOwner(accept.WithSockets(ctx, g.sockets), opts)
 	switch {
 	case errors.Is(err, bourse.ErrDirInUse):

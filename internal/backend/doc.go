@@ -36,6 +36,7 @@
 //   - reservestop.go: the permission to stop a node
 //   - jobs.go: the outcome of each publish; waiting for a job; finished jobs
 //   - jobsearch.go, jobfilter.go, jobbody.go: searching and erasing the records of jobs; which jobs match; searching their bodies
+//   - tracer.go: telling a test which process holds a message
 //   - signals.go: the signals and values of package durable
 //   - jsonvalues.go: encoding the values of users, and finding the fields that JSON leaves out
 //   - flows.go, flowroom.go: the calls of package flow; those that wait at full queues

@@ -207,8 +207,8 @@ type Erasure struct {
 
 // Worker is implemented by the Listener of a consumer that serves another process.
 type Worker interface {
-	// WorkerName returns how the attempts of jobs name that process.
-	WorkerName() string
+	// Client returns how that process has introduced itself.
+	Client() ClientStats
 }
 
 // ProcessName describes a process for people.

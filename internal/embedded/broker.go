@@ -108,6 +108,7 @@ func Open(ctx context.Context, e logapi.Engine, opts Options) (*Broker, error) {
 	})
 	b.Mode = b.Replicas.Mode
 	b.Process = thisProcess
+	b.Tracer = backend.TracerOf(ctx)
 	b.History.Check = make(chan struct{}, 1)
 	b.History.EraseAll = make(chan chan struct{})
 	b.Erasures.Changed = make(chan struct{}, 1)

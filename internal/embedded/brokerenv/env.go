@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/guard"
@@ -35,7 +36,8 @@ type Env struct {
 	FastTransient bool // see Config.FastTransient of package replicate
 
 	MaxBodyBytes int
-	Process      func() string // describes this process
+	Process      func() string  // describes this process
+	Tracer       backend.Tracer // nil except in tests
 
 	// LostLog is the error for calls and consumers whose log has failed, or is now led by another node.
 	LostLog error

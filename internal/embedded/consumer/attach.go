@@ -123,7 +123,8 @@ func (c *Consumer) nameWorker() {
 	}
 	name := c.env.Process()
 	if other, ok := c.listener.(backend.Worker); ok {
-		name = other.WorkerName()
+		client := other.Client()
+		name = backend.ProcessName(client.Program, client.Host, client.PID)
 	}
 	if c.id.OfAMQP() {
 		name = "AMQP consumer " + c.id.String()

@@ -115,6 +115,13 @@ func (s *Set) newConsumer(def model.QueueDef, opts backend.AttachOptions, listen
 	_, outlasts := listener.(backend.Outlasting)
 	c.outage.outlasts = outlasts && c.id.OfNode() && !opts.Fences(&def)
 	c.prefetch.Store(opts.Prefetch)
+	if t := s.env.Tracer; t != nil && t.Traces(def.DeclaredName()) {
+		var client backend.ClientStats
+		if other, ok := listener.(backend.Worker); ok {
+			client = other.Client()
+		}
+		t.Attaches(def.DeclaredName(), c.id, client)
+	}
 	return c
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
@@ -73,6 +74,9 @@ func (r *Replica) runEffectsLocked(bodies logapi.Bodies, effects []machine.Effec
 	if r.Arrivals.recordingLocked() {
 		r.Arrivals.recordLocked(effects)
 	}
+	if r.env.Tracer != nil && r.Log.IsOpen() {
+		r.traceLocked(effects)
+	}
 	leading, open := r.Leader.LeadingLocked(), r.Log.IsOpen()
 	for i := range effects {
 		e := &effects[i]
@@ -137,6 +141,23 @@ func (r *Replica) runEffectsLocked(bodies logapi.Bodies, effects []machine.Effec
 			if !r.Leader.resumingLocked() {
 				r.timer.setTickLocked(e.At)
 			}
+		}
+	}
+}
+
+// traceLocked passes the deliveries among some effects to the tracer of a test.
+func (r *Replica) traceLocked(effects []machine.Effect) {
+	for i := range effects {
+		e := &effects[i]
+		q := r.State.QueueLocked(e.Queue)
+		if e.Kind != machine.EffectDeliver || q == nil || !r.env.Tracer.Traces(q.Def.DeclaredName()) {
+			continue
+		}
+		d := backend.TracedDelivery{
+			Queue: q.Def.DeclaredName(), Log: r.Log.Number(), Consumer: e.Consumer, Deliveries: e.Deliveries, Failures: e.Failures,
+		}
+		if _, err := r.Log.ReadMessage(nil, e.Ref, e.Part, e.Size, &d.Message); err == nil {
+			r.env.Tracer.Delivers(d)
 		}
 	}
 }

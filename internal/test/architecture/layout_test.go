@@ -77,7 +77,7 @@ var layout = map[string]struct {
 	}},
 	"internal/embedded/brokerenv": {tests: testModules, imports: []string{
 		"engine", "internal/clock", "internal/guard", "internal/model", "internal/outbound", "internal/payload", "internal/topology",
-		"internal/diskhealth", "internal/offsite",
+		"internal/diskhealth", "internal/offsite", "internal/backend",
 		"internal/jobs/suspect",
 		"internal/chans",
 	}},

@@ -212,7 +212,6 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 	})
 	c.limited = limited
 	c.readsStaleAt = slices.Contains(hello.Features, protocol.FeatureStaleAt)
-	c.workerName = backend.ProcessName(hello.Program, hello.Host, hello.PID)
 	c.known = protocol.KnownSettings(hello.Features)
 	c.newcomer = s.waivers.take(c.clientName(), &c.suspects.Probation)
 	s.mu.Lock()

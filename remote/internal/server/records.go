@@ -37,5 +37,5 @@ func (c *session) journalValue(ctx context.Context, a protocol.Fetching) (string
 	return value, d.withholdIfCutOff(ctx, err)
 }
 
-// WorkerName implements backend.Worker.
-func (d *consumer) WorkerName() string { return d.s.workerName }
+// Client implements backend.Worker.
+func (d *consumer) Client() backend.ClientStats { return d.s.who }

@@ -50,9 +50,8 @@ type session struct {
 	suspects             suspect.Gate
 	known                model.Known // the queue settings that the client knows
 	newcomer             bool        // see waivers.take
-	workerName           string
-	readsStaleAt         bool // the client has protocol.FeatureStaleAt
-	limited              bool // see servesOnlyOperator
+	readsStaleAt         bool        // the client has protocol.FeatureStaleAt
+	limited              bool        // see servesOnlyOperator
 
 	mu        sync.Mutex
 	conn      *connection // the latest
