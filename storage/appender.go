@@ -399,6 +399,7 @@ func (a *appender) release(b *batch, settled bool) (idle bool) {
 	for _, p := range b.pieces {
 		p.chunk.pins--
 	}
+	a.cache.trim(a.chunk)
 	a.pending -= b.bytes
 	a.markerDue = a.markerDue || b.sync && len(b.owners) > 0
 	b.reset()

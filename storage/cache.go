@@ -53,24 +53,14 @@ type chunkCache struct {
 	_         [64]byte
 }
 
-// addChunk returns a new chunk that begins at offset in s and has room for a record of size bytes. It first evicts the oldest chunks until
-// the new one fits, but keeps uncommitted chunks and previous, the chunk that was filled last. The caller holds the state lock.
+// addChunk returns a new chunk that begins at offset in s and has room for a record of size bytes. It first makes room for that chunk.
+// previous is the chunk that was filled last. The caller holds the state lock.
 func (cc *chunkCache) addChunk(s *segment, offset, size int, previous *chunk) *chunk {
 	cc.mu.Lock()
 	defer cc.mu.Unlock()
 	cc.reach = cc.reachFrom(s, offset)
 	need := size + headerBytes + endBytes
-	evicted, room := 0, cc.adaptCapacityLocked()-max(need, cc.chunkSize)
-	for evicted < len(cc.chunks) && cc.bytes > room && cc.chunks[evicted].pins == 0 && cc.chunks[evicted] != previous {
-		c := cc.chunks[evicted]
-		cc.bytes -= len(c.mem)
-		if len(c.mem) == cc.chunkSize && len(cc.unused) < maxReusedChunks && !c.claims.taken.Load() {
-			cc.unused = append(cc.unused, c)
-		}
-		evicted++
-	}
-	cc.chunks = slices.Delete(cc.chunks, 0, evicted)
-	cc.starts = slices.Delete(cc.starts, 0, evicted)
+	cc.evictLocked(cc.adaptCapacityLocked()-max(need, cc.chunkSize), previous)
 
 	c := &chunk{}
 	if need > cc.chunkSize {
@@ -94,6 +84,30 @@ func (cc *chunkCache) addChunk(s *segment, offset, size int, previous *chunk) *c
 	cc.starts = append(cc.starts, at(c.segment, c.base))
 	cc.bytes += len(c.mem)
 	return c
+}
+
+// trim evicts what addChunk has had to keep because it was uncommitted. The caller holds the state lock, under which bytes changes.
+func (cc *chunkCache) trim(current *chunk) {
+	if room := max(cc.maxBytes, unreadCacheBytes); cc.bytes > room {
+		cc.mu.Lock()
+		defer cc.mu.Unlock()
+		cc.evictLocked(room, current)
+	}
+}
+
+// evictLocked evicts the oldest chunks until the others fit into room. It stops at an uncommitted chunk, and at last.
+func (cc *chunkCache) evictLocked(room int, last *chunk) {
+	evicted := 0
+	for evicted < len(cc.chunks) && cc.bytes > room && cc.chunks[evicted].pins == 0 && cc.chunks[evicted] != last {
+		c := cc.chunks[evicted]
+		cc.bytes -= len(c.mem)
+		if len(c.mem) == cc.chunkSize && len(cc.unused) < maxReusedChunks && !c.claims.taken.Load() {
+			cc.unused = append(cc.unused, c)
+		}
+		evicted++
+	}
+	cc.chunks = slices.Delete(cc.chunks, 0, evicted)
+	cc.starts = slices.Delete(cc.starts, 0, evicted)
 }
 
 // adaptCapacityLocked is called for each new chunk, and returns how large the cache may be. The cache shrinks once it has been filled

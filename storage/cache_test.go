@@ -3,6 +3,7 @@ package storage
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 )
@@ -58,4 +59,21 @@ func TestCacheMakesRoomForALargeRecord(t *testing.T) {
 		require.NoError(t, err)
 		require.LessOrEqual(t, l.Stats().Cached, int64(cacheBytes), "after record %d", i)
 	}
+}
+
+// Goal: records that have had to stay until their commit leave then, although no further chunk is needed.
+func TestCacheShrinksAfterALargeCommit(t *testing.T) {
+	const cacheBytes = 4 * chunkBytes
+	synctest.Test(t, func(t *testing.T) {
+		appended := make(chan struct{})
+		commit := func([]Committed, error) { <-appended }
+		l, _ := open(t, "d", Options{FS: &MemFS{}, SegmentBytes: 8 * cacheBytes, CacheBytes: cacheBytes, Commit: commit})
+		defer l.Close()
+		for range 4 {
+			require.NoError(t, l.Append(1, true, raw(make([]byte, 2*chunkBytes))))
+		}
+		close(appended)
+		synctest.Wait()
+		require.LessOrEqual(t, l.Stats().Cached, int64(cacheBytes))
+	})
 }
