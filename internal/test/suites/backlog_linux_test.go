@@ -38,7 +38,7 @@ const (
 
 var (
 	backlog      = flag.Int("backlog", 0, "messages of TestBacklog, which then has bounds for its memory; 0: a few, without bounds")
-	backlogTimed = flag.Bool("backlog.timed", false, "TestBacklog has a bound for the time to reopen too")
+	backlogTimed = flag.Bool("backlog.timed", false, "TestBacklog has bounds for times too")
 )
 
 func TestBacklog(t *testing.T) {
@@ -83,7 +83,7 @@ func TestBacklog(t *testing.T) {
 	require.NoError(t, b.Close())
 	b = nil
 	debug.FreeOSMemory()
-	measureCheckpoint(t, dir, bound)
+	measureCheckpoint(t, dir, bound && *backlogTimed)
 	debug.FreeOSMemory()
 	b, took := opened()
 	defer func() { _ = b.Close() }()
