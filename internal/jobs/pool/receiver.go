@@ -2,7 +2,9 @@ package pool
 
 import (
 	"context"
+	"errors"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 )
@@ -17,12 +19,22 @@ type Receiver struct {
 // Attach attaches the consumer. The listener's Wake must wake r.Signal.
 func (r *Receiver) Attach(ctx context.Context, source backend.Source, queue string, opts backend.AttachOptions, to backend.Listener) error {
 	c, err := source.Attach(ctx, queue, opts, to)
+	for isLostInElection(err) && !opts.Exclusive && ctx.Err() == nil { // an exclusive consumer could meet its own first attempt
+		c, err = source.Attach(ctx, queue, opts, to)
+	}
 	if err != nil {
 		return errtext.Errorf("subscribe to %.255q: %w", queue, err)
 	}
 	r.Info = c.Info()
 	r.Consumer = c
 	return nil
+}
+
+// isLostInElection reports whether an attach has lost its answer to a change of leader, and to nothing that would last. Such a consumer is
+// detached again, so a new attempt is safe.
+func isLostInElection(err error) bool {
+	lasts := errors.Is(err, engine.ErrDiskFull) || errors.Is(err, engine.ErrNoQuorum) || errors.Is(err, engine.ErrStorage)
+	return errors.Is(err, engine.ErrUnknownOutcome) && !lasts
 }
 
 // Interrupted returns an error if ctx has ended. It must be called before each attempt to take a delivery.

@@ -4,6 +4,7 @@ package pool
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,6 +28,17 @@ func (s *refusingSource) Resolve(context.Context, string) ([]string, error) {
 	err := s.errs[0]
 	s.errs = s.errs[1:]
 	return nil, err
+}
+
+func (s *refusingSource) Attach(ctx context.Context, queue string, _ backend.AttachOptions, _ backend.Listener) (backend.Consumer, error) {
+	_, err := s.Resolve(ctx, queue)
+	return nil, err
+}
+
+func TestTheFirstAttachOutlastsAnElection(t *testing.T) {
+	full := errors.Join(engine.ErrUnknownOutcome, engine.ErrDiskFull)
+	source := &refusingSource{errs: []error{engine.ErrUnknownOutcome, engine.ErrUnknownOutcome, full}}
+	require.ErrorIs(t, new(Receiver).Attach(t.Context(), source, "q", backend.AttachOptions{}, nil), engine.ErrDiskFull)
 }
 
 func TestResubscribeBacksOffAfterErrNotLeader(t *testing.T) {
