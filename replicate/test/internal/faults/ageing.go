@@ -77,7 +77,7 @@ func (r *run) ageService() {
 	r.supervise()
 	r.stop(m)
 	jobs.add(r.observer.takeEvents())
-	r.outcome.Confirmed = jobs.confirmed
+	r.notef("%d jobs were confirmed", jobs.confirmed)
 	if len(jobs.open) > 0 {
 		r.failf("I1 these were confirmed, and have not ended: %v", jobs.open)
 	}

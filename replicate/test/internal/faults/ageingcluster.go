@@ -30,8 +30,8 @@ func (r *run) ageingFaults() (all []fault) {
 	network := []string{"cut", "lost connections", "large packets", "partition", "silent connection", "one way", "unplug", "cut a client"}
 	sick := []string{"pause", "slow disk", "clock", "pause a client", "compact"}
 	ends := []fault{
-		{name: "kill", run: func(r *run) { r.bounceOne(r.kill, first, oneFailure) }},
-		{name: "stop", run: func(r *run) { r.bounceOne(r.stop, first, noFailure) }},
+		{name: "kill", run: func(r *run) { r.bounce(r.kill, first) }},
+		{name: "stop", run: func(r *run) { r.bounce(r.stop, first) }},
 		{name: "power cut", run: func(r *run) { r.cutPower(first) }},
 	}
 	for round := range int(r.Duration/ageingInterval)/4 + 1 {
@@ -56,7 +56,7 @@ func (r *run) ageCluster() {
 	all := levels.Samples{}
 	for i := 0; time.Now().Before(end); i++ {
 		next := time.Now().Add(ageingInterval)
-		r.inflictUntilSpared(i, faults[i])
+		r.inflictNumber(i, faults[i])
 		if i%4 == 3 {
 			r.sampleOpen(all, r.members[0])
 		}
@@ -67,7 +67,7 @@ func (r *run) ageCluster() {
 	}
 	for _, m := range lasting {
 		if m.started.After(since) {
-			r.failf("%v was restarted, so its samples prove nothing", m)
+			r.missf("%v was restarted, so its samples prove nothing", m)
 		}
 	}
 	r.sayf("samples: %v", all)
@@ -80,6 +80,7 @@ func (r *run) ageCluster() {
 func (r *run) beginOnPrevious() {
 	w, _ := r.world.(*world.Namespaces)
 	w.Program = r.Previous
+	r.rules.TracedFrom = time.Now().Add(r.Duration)
 	r.drawSteadyPlan()
 	r.begin()
 	r.setMode(func(m *app.Mode) { m.Graphs += graphsPerFault })
@@ -94,6 +95,7 @@ func (r *run) beginOnPrevious() {
 
 	r.stopAll()
 	r.mode.Load = false
+	r.rules.TracedFrom = time.Now()
 	r.plan.Durable.Submitters = 1
 	r.Loops = true
 	r.planLoops()
@@ -135,13 +137,10 @@ func (r *run) sampleProcess(all levels.Samples, m *member, number int) {
 
 // sampleOpen restarts a node, and notes how much it has read until it was ready.
 func (r *run) sampleOpen(all levels.Samples, m *member) {
-	complaint := r.inflict(fault{name: "restart", alone: true, run: func(r *run) {
+	r.inflict(fault{name: "restart", alone: true, run: func(r *run) {
 		r.stop(m)
 		r.startUntilReady(m)
 		all.Add(openTime, float64(time.Since(m.started).Milliseconds()))
 		all.Add(r.fileGauge("KiB read to open"), readKiB(m.realProcess().PID()))
 	}})
-	if complaint != "" {
-		r.failf("after a restart: %s", complaint)
-	}
 }

@@ -41,20 +41,17 @@ func virtualCases() []faultCase {
 // realCases returns the list for real processes. Its sample leaves out what virtual time simulates well.
 func realCases() []faultCase {
 	kinds := []string{"kill a leader", "kill all", "power cut", "all disks full", "cut", "no descriptors", "no inodes"}
-	kinds = append(kinds, "large packets", "lost connections", "absent owner")
+	kinds = append(kinds, "large packets", "lost connections", "absent owner", "restart a majority", "deploy")
 	for _, f := range faults {
 		if f.needs.has(real) {
 			kinds = append(kinds, f.name)
 		}
 	}
-	deploys := spec{Real: true, Scenario: "deploys", Size: 5, NoFlows: true}
 	return []faultCase{
 		{
 			all:    inParts(ordinaryFaults(true, allKindsBut())),
 			sample: func(r *rand.Rand, _ []spec) []spec { return eachKindOnce(r, ordinaryFaults(true, kinds)) },
 		},
-		{all: scenarioIn(deploys, "server", "shared", "three", "balanced"), sample: anyOne},
-		{all: scenarioIn(spec{Real: true, Scenario: "spare prefetched"}, "fixed", "three"), sample: anyOne},
 	}
 }
 
@@ -107,7 +104,7 @@ func (s spec) certainTraits() traits {
 	if s.NoFlows {
 		has |= flowless
 	}
-	if s.Loops && has.canLoop() {
+	if s.Loops {
 		has |= loops
 	}
 	if s.Transient && has.has(cluster) {
@@ -117,13 +114,6 @@ func (s spec) certainTraits() traits {
 		has |= users
 	}
 	return has
-}
-
-func scenarioIn(s spec, setUps ...string) (specs []spec) {
-	for _, s.SetUp = range setUps {
-		specs = append(specs, s)
-	}
-	return specs
 }
 
 func anyOne(r *rand.Rand, specs []spec) []spec { return []spec{specs[r.IntN(len(specs))]} }

@@ -131,7 +131,7 @@ func (r *run) measureScale() {
 		r.awaitCount(r.members[0], fmt.Sprint(queue), 0)
 	}
 	if busyFor > 1.2*r.Duration.Seconds() {
-		r.failf("%d nodes took %.0f s for the load, so this machine is too slow for it", r.Size, busyFor)
+		r.missf("%d nodes took %.0f s for the load, so this machine is too slow for it", r.Size, busyFor)
 	}
 	nodes := float64(r.Size)
 	for resource, each := range busy {

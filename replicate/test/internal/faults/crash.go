@@ -17,18 +17,16 @@ import (
 	"github.com/boursemq/bourse/replicate/test/internal/faults/world"
 )
 
-// bounce ends some members, and starts them again after an outage. It returns for how long they were down.
-func (r *run) bounce(end func(...*member), members ...*member) time.Duration {
-	began := time.Now()
+// bounce ends some members, and starts them again after an outage.
+func (r *run) bounce(end func(...*member), members ...*member) {
 	r.current.victims = members
 	end(members...)
 	r.last(r.drawOutage())
 	r.startShuffled(members)
-	return time.Since(began)
 }
 
-func (r *run) killOne()    { r.bounceOne(r.kill, r.anyMember(), oneFailure) }
-func (r *run) killLeader() { r.bounceOne(r.kill, r.anyLeader(), oneFailure) }
+func (r *run) killOne()    { r.bounce(r.kill, r.anyMember()) }
+func (r *run) killLeader() { r.bounce(r.kill, r.anyLeader()) }
 func (r *run) killZone()   { r.bounce(r.kill, r.anyZone()...) }
 
 func (r *run) killAll() {
@@ -37,21 +35,22 @@ func (r *run) killAll() {
 	r.startShuffled(r.brokers())
 }
 
-func (r *run) stopOne()    { r.bounceOne(r.stop, r.anyMember(), noFailure) }
-func (r *run) stopServer() { r.bounceOne(r.stop, r.anyBroker(), noFailure) }
+func (r *run) stopOne()    { r.bounce(r.stop, r.anyMember()) }
+func (r *run) stopServer() { r.bounce(r.stop, r.anyBroker()) }
 
 // restartInTurn is a deploy: each node goes as soon as it says that this is safe.
 func (r *run) restartInTurn() {
-	r.allFare(noFailure)
-	for _, m := range r.clients() {
-		r.current.fates[m] = survives
-	}
 	for _, m := range r.some(3, r.brokers()) {
-		r.untilEach([]*member{m}, "it is safe to stop", settleLimit, func(s *app.Status) bool { return s.Ready && s.SafeToStop })
+		r.awaitSafeToStop(m)
 		r.stop(m)
-		r.start(m)
-		r.untilEach([]*member{m}, "it is ready", serveLimit, func(s *app.Status) bool { return s.Ready })
+		r.startUntilReady(m)
 	}
+}
+
+// awaitSafeToStop ends the effects of the last restart, since the cluster has promised to bear the next one.
+func (r *run) awaitSafeToStop(m *member) {
+	r.untilEach([]*member{m}, "it is safe to stop", settleLimit, func(s *app.Status) bool { return s.Ready && s.SafeToStop })
+	r.observer.note(nil, history.Event{Kind: history.Healed})
 }
 
 // downtime ends all processes. In virtual time days can then pass at no cost.
@@ -86,7 +85,7 @@ func (r *run) cutPower(members ...*member) {
 func (r *run) killAndCutPower(members ...*member) {
 	r.kill(members...)
 	for _, m := range members {
-		r.observer.note(m.process, history.PowerFails, "")
+		r.note(history.PowerFails, m)
 		m.volume.CutPower()
 		if r.plan.Wait && r.oneIn(2) {
 			r.sayf("%v loses its disk", m)
@@ -124,7 +123,7 @@ func (r *run) cutPowerOnSlowDisks() {
 }
 
 func (r *run) loseMajority() {
-	voters := r.nodes(r.current.statuses[r.brokers()[0]].Inside.Groups[0].Voters...)
+	voters := r.voterNodes()
 	r.bounce(pick(r, r.kill, r.stop), r.some(len(voters)/2+1, voters)...)
 }
 
@@ -203,12 +202,7 @@ func (r *run) suspend(m *member) {
 	long := r.oneIn(2)
 	// In a shared directory the others know that no network has failed, so they wait for the owner.
 	owns := m.args.Role == app.Shared && r.observer.owns(m.process) || r.setUp.name == "single"
-	if !long || owns {
-		r.allFare(survives)
-	} else {
-		r.strikes(m, oneFailure)
-	}
-	r.current.splits = true
+	held := r.observer.job(m.process).deliveries
 	resume := r.freeze(m)
 	if long {
 		r.last(max(lease, remote.DefaultLease) * 3 / 2)
@@ -216,33 +210,29 @@ func (r *run) suspend(m *member) {
 		r.last(r.draw(lease / 4))
 	}
 	if long && !owns && m.args.Role != app.Node && m.slot != app.NoSlot {
-		m.process.Send(app.Order{Verb: app.AckLate, Count: r.current.jobs[m].deliveries})
+		m.process.Send(app.Order{Verb: app.AckLate, Count: held})
 	}
 	resume()
 }
 
 func (r *run) freeze(m *member) (resume func()) {
 	r.sayf("pause %v", m)
-	r.observer.note(m.process, history.Suspends, "")
+	r.note(history.Suspends, m)
 	m.realProcess().Pause()
-	release := r.hinder(m)
 	return func() {
-		release()
 		m.realProcess().Resume()
-		r.observer.note(m.process, history.Resumes, "")
+		r.note(history.Resumes, m)
 	}
 }
 
 // stepClock sets the wall clock of a broker until its next start.
 func (r *run) stepClock() {
 	step := r.skippable(pick(r, 7*time.Second, time.Hour, -time.Hour, 24*time.Hour)) // at the next start it may count as downtime
-	m := r.anyBroker()
+	m := r.strike(r.anyBroker())
 	r.sayf("step the clock of %v by %v", m, step)
-	if r.firstClockStep.IsZero() && !r.has(cluster) { // a cluster must not notice
-		r.firstClockStep = time.Now()
+	if !r.has(cluster) { // a cluster must not notice
+		r.note(history.StepsClock, m)
 	}
-	r.allFare(survives)
-	r.current.victims = []*member{m}
 	m.process.Send(app.Order{Verb: app.StepClock, Duration: step})
 	r.last(r.draw(3 * time.Second))
 	if r.has(cluster) { // or its problem would last

@@ -125,12 +125,12 @@ func (r *run) fillMemory() {
 		} else if r.setUp.role == app.Shared {
 			m = r.owner()
 		}
-		r.current.victims = []*member{m}
+		r.strike(m)
 		reply := r.call(m, app.Order{Verb: app.Fill, Count: 50_000, Bytes: 16})
 		r.sayf("%v has stored %d small messages: %s", m, reply.Count, reply.Err)
 		isFull := func(host *member) bool { return r.survey(host).Memory.Full }
 		if !isFull(m) && !slices.ContainsFunc(hosts, isFull) { // The first host that is full blocks the publishers of all.
-			r.failf("%d messages have filled the memory of neither %v nor another host: %s", reply.Count, m, reply.Err)
+			r.missf("%d messages have filled the memory of neither %v nor another host: %s", reply.Count, m, reply.Err)
 		}
 		if r.has(clients | flows) {
 			r.succeed(r.anyClient(), app.Order{Verb: app.BlockStarts})
@@ -149,9 +149,8 @@ func (r *run) owner() *member {
 }
 
 func (r *run) compact() {
-	m := r.anyBroker()
-	r.allFare(survives)
-	r.current.victims = []*member{m}
+	m := r.strike(r.anyBroker())
+	undisturbed := r.current.trouble == noTrouble
 	reply := r.send(m, app.Order{Verb: app.Compact})
 	p := m.process
 	r.disturb()
@@ -159,7 +158,7 @@ func (r *run) compact() {
 	if len(reply) == 0 {
 		return
 	}
-	if err := (<-reply).Err; err != "" && len(r.current.fates) > 0 {
+	if err := (<-reply).Err; err != "" && undisturbed {
 		r.failf("Compact has failed: %s", err)
 	}
 }

@@ -5,7 +5,6 @@ package faults
 import (
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -84,20 +83,14 @@ func longestPause(events []history.Event, kind history.Kind, m *member, last tim
 
 // checkElections checks that only the groups of the node that has ended have had a new term in the episode.
 func (r *run) checkElections(ended uint64) {
-	type leadership struct{ term, leader int }
-	before := map[string]leadership{}
+	before := map[int]history.Event{} // by group
 	for i, e := range r.observer.events() {
-		if e.Kind != history.Leads {
-			continue
-		}
-		group, termText, _ := strings.Cut(e.Name, "/")
-		term, _ := strconv.Atoi(termText)
-		switch last := before[group]; {
-		case term <= last.term:
+		switch last := before[e.Group]; {
+		case e.Kind != history.Leads || e.Name == last.Name:
 		case i < r.current.events:
-			before[group] = leadership{term: term, leader: e.Count}
-		case last.leader != int(ended):
-			r.failf("group %s has held an election although its leader, node %d, was alive: %v", group, last.leader, e)
+			before[e.Group] = e
+		case last.Count != int(ended):
+			r.latef("a group has held an election although its leader, node %d, was alive: %v", last.Count, e)
 		}
 	}
 }

@@ -4,6 +4,7 @@ package faults
 
 import (
 	"cmp"
+	"errors"
 	"flag"
 	"fmt"
 	"maps"
@@ -13,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -37,8 +39,21 @@ var (
 func TestMain(m *testing.M) {
 	world.BecomeProcess()
 	becomeRun()
-	os.Exit(m.Run())
+	status := m.Run()
+	if all, unclear := launched.Load(), inconclusive.Load(); all > 0 {
+		fmt.Printf("%d of %d fault runs were inconclusive\n", unclear, all)
+		if tooManyInconclusive(unclear, all) {
+			fmt.Println("FAIL: that is more than 2 %")
+			status = 1
+		}
+	}
+	os.Exit(status)
 }
+
+// These count the runs of all tests.
+var launched, inconclusive atomic.Int64
+
+func tooManyInconclusive(unclear, all int64) bool { return 100*unclear > 2*all }
 
 func thisProgram(t *testing.T) string {
 	program, err := os.Executable()
@@ -116,14 +131,17 @@ func perform(t *testing.T, specs ...spec) *totals {
 func mustPass(t *testing.T, s spec) outcome {
 	t.Helper()
 	o, err := launch(thisProgram(t), s)
+	launched.Add(1)
+	if errors.Is(err, errInconclusive) {
+		inconclusive.Add(1)
+		t.Skip(err)
+	}
 	if err != nil {
 		t.Fatalf("%v\nRepeat it in replicate/ with: go test ./test/internal/faults %s", err, replayFlags(t, s))
 	}
 	t.Log(o)
-	if s.Scenario == "scheduler" || s.Loops || s.Transient {
-		logFigures(t, o.Figures)
-	}
-	for _, note := range o.Notes {
+	logFigures(t, o.Figures)
+	for _, note := range slices.AppendSeq(o.Notes, strings.Lines(o.Summary())) {
 		t.Log(note)
 	}
 	return o
@@ -250,7 +268,6 @@ func TestSmoke(t *testing.T) {
 func TestFailoversAreQuick(t *testing.T) {
 	t.Parallel()
 	figures := mustPass(t, spec{SetUp: "fixed", Seed: 3, Scenario: "failovers", Size: 3}).Figures
-	logFigures(t, figures)
 	if slowest := max(figures["kill p100"], figures["shutdown p100"]); slowest > 400 {
 		t.Errorf("confirms have paused for %.0f ms, which is the time of an election by timeout", slowest)
 	}

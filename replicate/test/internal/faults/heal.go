@@ -5,20 +5,16 @@ package faults
 // What must hold after each fault:
 //
 //   - Within three leases all processes publish again, and what was confirmed then reaches its consumers. The nodes agree on their members
-//     and list no problem. In real time, only a hang fails. While replicas keep moving, messages have 4.25 leases if there are clients
-//     (I35).
+//     and list no problem. In real time, only a hang fails.
 //   - No process has ended by itself, except once after it has found its data stale or corrupt. No node has discarded good data.
-//   - The jobs of the processes that were spared have kept running. The long job of a killed process counts one failure, and after a
-//     shutdown none. A client is spared if its server is back within half a lease, or if another takes over.
-//   - Subscribe loops and their acks hold (I45 to I47). A node excuses a failure only if it was away while the others had a quorum, for its
-//     lease or until an ack deadline; absences.go works that out from the faults.
+//   - Subscribe loops go on (I45), and each process runs its long job again.
 //   - No client has taken its broker for another one. A scripted run restores and empties a broker, which its clients must notice.
 //   - Queues that kept their majority went on, brokers stayed within their memory limit, and no live node was taken for dead.
+//
+// What a fault may do to the jobs and connections of a process is judged from the history, by history.Timeline.Entitled.
 
 import (
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -38,65 +34,36 @@ type episode struct {
 	// How things were before.
 	stats    *bourse.Stats
 	statuses map[*member]*app.Status
-	jobs     map[*member]longJob
 
 	victims    []*member // trouble may strike them in particular, and they may come back without their data if the fault destroys data
-	fates      map[*member]fate
-	absences   absences
-	outlasted  bool // Config.ReplaceAfter
-	canaries   bool // their queues are declared
-	looksDead  bool // the port of a live node may refuse a majority, which cannot tell that from a dead process
-	ends       int  // of processes
+	outlasted  bool      // Config.ReplaceAfter
+	canaries   bool      // their queues are declared
+	looksDead  bool      // the port of a live node may refuse a majority, which cannot tell that from a dead process
+	ends       int       // of processes
 	poisonings int
-	undoable   time.Time // a power cut may undo the deliveries from then on; zero if there is none
 
 	shutDown time.Time // the first Shutdown of a node beside spares, after which votes may move; zero if there was none
 	late     []*member // they were started so long after that, that the cluster may have gone on without them
 }
 
-// fate is the expected effect of a fault on the jobs of a member. If a member has no fate, only the general checks of messages apply.
-type fate string
-
-const (
-	survives   fate = "keep running"
-	noFailure  fate = "count no failure"
-	oneFailure fate = "count one failure"
-)
-
 func (r *run) newEpisode(f fault) episode {
-	e := episode{fault: f, statuses: map[*member]*app.Status{}, jobs: map[*member]longJob{}, fates: map[*member]fate{}}
+	e := episode{fault: f, statuses: map[*member]*app.Status{}}
 	if !f.alone {
 		e.trouble = pick(r, troubles...)
 	}
 	e.stats = r.survey(pick(r, r.brokers()...))
 	for _, m := range r.members {
 		e.statuses[m] = r.status(m)
-		e.jobs[m] = r.observer.job(m.process)
 	}
 	e.events = len(r.observer.events())
 	e.began = time.Now()
 	return e
 }
 
-// strikes says that a fault which the set-up tolerates hits one member. Those that do not depend on that member must be spared.
-func (r *run) strikes(victim *member, its fate) {
+// strike makes one member the victim of the episode.
+func (r *run) strike(victim *member) *member {
 	r.current.victims = []*member{victim}
-	serves := victim.volume != nil && (victim.args.Role != app.Shared || r.observer.owns(victim.process))
-	for _, m := range without(r.members, victim) {
-		if !serves || m.args.Role == app.Node {
-			r.current.fates[m] = survives
-		}
-	}
-	if its != "" {
-		r.current.fates[victim] = its
-	}
-}
-
-// allFare gives all members the same fate.
-func (r *run) allFare(f fate) {
-	for _, m := range r.members {
-		r.current.fates[m] = f
-	}
+	return victim
 }
 
 // heal waits until all members work, consumers have taken what was confirmed before, and no node has a problem.
@@ -115,36 +82,24 @@ func (r *run) heal() {
 	r.awaitSettled()
 	r.settleLoops()
 	r.settleTransient()
+	r.observer.note(nil, history.Event{Kind: history.Healed})
 }
 
 // awaitConsumed waits until consumers have taken what was confirmed before a moment.
 func (r *run) awaitConsumed(before time.Time) {
-	limit := serveLimit
-	if r.churns && len(r.clients()) > 0 { // moves change leaders every few seconds, so a lost client may get all its renewals
-		limit = maxRenewals*lease + requeueLimit
-	}
-	if !r.withinAfterSuspects(r.limit(limit), func() bool { return r.observer.firstOpen(before) == "" }) {
-		r.failf("I1 or I21: %s was confirmed, and has reached no consumer", r.observer.firstOpen(before))
+	var queue, name string
+	if !r.withinBehindSuspects(r.limit(serveLimit), &queue, func() bool {
+		queue, name = r.observer.firstOpen(before)
+		return name == ""
+	}) {
+		r.hangf("I1 or I21: %s/%s was confirmed, and has reached no consumer", queue, name)
 	}
 }
 
-// awaitLongJob waits until a member runs its long job. That job never ends, so all crashes count for it. As a suspect it starts only when
-// no suspect of another queue has the process to itself.
+// awaitLongJob waits until a member runs its long job. That job never ends, so all crashes count for it.
 func (r *run) awaitLongJob(m *member) {
-	runs := func() bool {
-		job := r.observer.job(m.process)
-		return job.runs() && (r.current.fates[m] != oneFailure || job != r.current.jobs[m])
-	}
-	behindOthers := func(stats *bourse.Stats) bool {
-		suspected := func(held bool) bool {
-			return slices.ContainsFunc(stats.JobProblems, func(p bourse.JobProblem) bool {
-				return p.Reason == "crash_suspect" && strings.HasPrefix(p.Queue, "held") == held
-			})
-		}
-		return suspected(true) && suspected(false)
-	}
-	if !r.withinWhile(r.limit(serveLimit), behindOthers, runs) {
-		r.failf("not within %v: %v runs its long job", r.limit(serveLimit), m)
+	if !r.withinBehindSuspects(r.limit(serveLimit), new(app.HeldQueue(m.slot)), func() bool { return r.observer.job(m.process).runs() }) {
+		r.hangf("not within %v: %v runs its long job", r.limit(serveLimit), m)
 	}
 }
 
@@ -177,14 +132,9 @@ func (r *run) awaitService(members []*member, since time.Time) {
 		}
 		return len(members) == 0
 	}
-	if r.within(r.limit(serveLimit-time.Since(since)), served) {
-		return
+	if !r.withinBehindSuspects(r.limit(serveLimit-time.Since(since)), &laggingStream, served) {
+		r.hangf("I21: the stream %s of %v does not work again within %v", laggingStream, lagging, r.limit(serveLimit))
 	}
-	blocked := func(stats *bourse.Stats) bool { return suspectsFillGroup(stats, laggingStream) }
-	if !r.mayBlockOnGroups(laggingStream) || !blocked(r.survey(lagging)) || !r.withinWhile(r.limit(serveLimit), blocked, served) {
-		r.failf("I21: the stream %s of %v does not work again within %v", laggingStream, lagging, r.limit(serveLimit))
-	}
-	r.outcome.Figures["waits of publishers behind a suspect"]++
 }
 
 // awaitSettled waits until all nodes agree that exactly they are the members, that enough of them vote, and that there is no problem.
@@ -243,39 +193,18 @@ func (r *run) checkDataKept() {
 	}
 }
 
-// isLate reports whether an AMQP connection has ended that led to an earlier process of its server. If that has left its IP address, the
-// client notices only when heartbeats are missing, which may be during the next fault.
-func (r *run) isLate(disconnected history.Event) bool {
-	opened := disconnected.At.Add(-time.Duration(disconnected.Count) * time.Millisecond)
-	return !slices.ContainsFunc(r.members, func(m *member) bool {
-		return m.serverName == disconnected.Name && !m.down && !opened.Before(m.started)
-	})
-}
-
-// checkFates returns what has happened in the episode and should not have, or "".
-func (r *run) checkFates() string {
+// checkReactions looks for what the fault of the episode gave no reason for.
+func (r *run) checkReactions() {
 	e := &r.current
-	spared := map[string]bool{} // by the name of a server, and by the number of a member
-	for m, want := range e.fates {
-		spared[m.serverName] = want == survives
-		spared[fmt.Sprint(m.args.Member)] = want == survives
-		before, now := e.jobs[m], r.observer.job(m.process)
-		failures := map[fate]int{oneFailure: 1}[want]
-		if m.slot != app.NoSlot && (want == survives && now != before || now.failures != before.failures+failures) {
-			return fmt.Sprintf("the long job of %v should %s, but was %+v and is %+v", m, want, before, now)
-		}
-	}
 	for _, event := range r.observer.events()[e.events:] {
-		from := slices.IndexFunc(r.members, func(m *member) bool { return m.args.Member == event.Member })
-		client := from >= 0 && (r.members[from].args.Role == app.Client || r.members[from].args.Role == app.Shared)
+		ofClient := func(m *member) bool {
+			return m.args.Member == event.Member && (m.args.Role == app.Client || m.args.Role == app.Shared)
+		}
 		switch {
-		case event.Kind == history.Disconnected && spared[event.Name] && spared[fmt.Sprint(event.Member)] && !e.splits && !r.isLate(event):
-			return fmt.Sprint("an AMQP client has lost a server that was spared: ", event)
-		case event.Kind == history.CallFailed && client && !e.refuses && !r.has(placed):
-			return fmt.Sprint("a client should have waited and resent its call: ", event)
+		case event.Kind == history.CallFailed && slices.ContainsFunc(r.members, ofClient) && !e.refuses && !r.has(placed):
+			r.latef("a client should have waited and resent its call: %v", event)
 		case isFastElection(event) && e.ends == 0 && !e.looksDead:
-			return fmt.Sprint("a live node was taken for dead: ", event)
+			r.latef("a live node was taken for dead: %v", event)
 		}
 	}
-	return r.checkTimedJobs()
 }

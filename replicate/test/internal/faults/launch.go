@@ -5,6 +5,7 @@ package faults
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -39,8 +40,8 @@ type spec struct {
 	OnlyCopy     bool          // a queue has one replica, and its node is the one that falls sick
 	ReplaceAfter time.Duration // default: the shipped one
 
-	Shape  shape  // of the faults of links.go; default: it is drawn
-	Defect defect // likewise
+	Shape  shape          // of the faults of links.go; default: it is drawn
+	Defect history.Defect // likewise
 
 	Submitters int // of durable jobs, in each slot; default: one or none is drawn
 
@@ -61,25 +62,29 @@ type spec struct {
 // scenarios are scripted runs.
 var scenarios = map[string]func(*run){
 	"failovers": (*run).failovers, "replace all": (*run).replaceAll, "rollback": (*run).rollBackAll,
-	"deploys": (*run).deploys, "other broker": (*run).replaceBroker,
-	"scheduler": (*run).schedule, "spare prefetched": (*run).sparePrefetched, "broken links": (*run).breakLinksUnderLoad,
+	"other broker": (*run).replaceBroker,
+	"scheduler":    (*run).schedule, "broken links": (*run).breakLinksUnderLoad,
 	"age a service": (*run).ageService, "age a cluster": (*run).ageCluster,
 	"idle": (*run).measureIdle, "scale": (*run).measureScale,
 	"backlog": (*run).measureBacklog, "catch up": (*run).measureCatchUp, "join": (*run).measureJoin,
 }
 
-// outcome is what a run that has passed reports.
+// outcome is what a run reports that has not failed.
 type outcome struct {
-	history.Result
-	Faults      map[string]int // by kind
-	Outlasting  int            // faults that lasted beyond Config.ReplaceAfter
-	FlowSteps   int
-	Took        time.Duration // in the time of its world
-	SlowestHeal time.Duration // until all processes served again
-	Figures     map[string]float64
-	Notes       []string
+	history.Result `json:"-"`
+	Faults         map[string]int // by kind
+	Outlasting     int            // faults that lasted beyond Config.ReplaceAfter
+	FlowSteps      int
+	Took           time.Duration // in the time of its world
+	SlowestHeal    time.Duration // until all processes served again
+	Figures        map[string]float64
+	Notes          []string
 
 	CPU time.Duration `json:"-"` // of all its processes
+}
+
+func (o outcome) noteMost(figure string, value float64) {
+	o.Figures[figure] = max(o.Figures[figure], value)
 }
 
 func (o outcome) faults() (total int) {
@@ -100,9 +105,14 @@ const (
 	specEnv        = "BOURSE_FAULT_RUN"
 	transcriptFile = "transcript"
 	outcomeFile    = "outcome"
+	abortStatus    = 3 // the director has ended the run, and the history says why
 )
 
-// launch carries out a run in a new process of the given test binary. After a failure it keeps the transcript, and the error says where.
+// errInconclusive is the error of a run that has found no fault, on a starved machine or without its preconditions.
+var errInconclusive = errors.New("the run is inconclusive")
+
+// launch carries out a run in a new process of the given test binary, and judges its history however that process has ended. After an
+// error it keeps the history and the transcript, and the error says where.
 func launch(program string, s spec) (o outcome, err error) {
 	s.Dir, err = os.MkdirTemp("", fmt.Sprintf("bourse-faults-%s-%d-", s.SetUp, s.Seed))
 	if err != nil {
@@ -127,11 +137,20 @@ func launch(program string, s spec) (o outcome, err error) {
 		// detector can also crash in a bubble.
 		cmd.Env = append(cmd.Env, "GOMAXPROCS=1", "GOGC=400")
 	}
-	output, err := cmd.CombinedOutput()
+	output, crash := cmd.CombinedOutput()
+	o.Result, err = history.CheckSaved(os.DirFS(s.Dir))
+	switch {
+	case err != nil || crash != nil && cmd.ProcessState.ExitCode() != abortStatus:
+		err = errors.Join(crash, err)
+	case o.Has(history.Safety, history.Denied):
+		err = errors.New("the run has failed")
+	case o.Has(history.Harness):
+		err = errInconclusive
+	}
 	if err != nil {
 		_ = os.WriteFile(filepath.Join(s.Dir, "output"), output, 0o600) // the error has its beginning
-		return o, fmt.Errorf("set-up %s, seed %d: %w\n%.3000s\n%s\nThe history and the logs are in %s",
-			s.SetUp, s.Seed, err, output, lastFaults(s.Dir), s.Dir)
+		return o, fmt.Errorf("set-up %s, seed %d: %w\n%s%.3000s\n%s\nThe history and the logs are in %s",
+			s.SetUp, s.Seed, err, o.Summary(), output, lastFaults(s.Dir), s.Dir)
 	}
 	text, err = os.ReadFile(filepath.Join(s.Dir, outcomeFile))
 	o.CPU = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()

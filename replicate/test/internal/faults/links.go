@@ -64,21 +64,22 @@ func (r *run) drawWatchedDuration() time.Duration {
 
 func (r *run) breakLinks() {
 	s := cmp.Or(r.Shape, pick(r, oneLink, oneLink, bridge, ring, star, chain, anyLinks, anyLinks))
-	kinds := pick(r, []defect{silent}, []defect{silent}, []defect{refusing}, []defect{silent, refusing, dropsLarge})
+	all := []history.Defect{history.Silent, history.Refusing, history.DropsLarge}
+	kinds := pick(r, all[:1], all[:1], all[1:2], all)
 	r.breakFor(r.drawWatchedDuration(), r.drawDefects(s, kinds...))
 }
 
 func (r *run) dropLargePackets() {
 	s := cmp.Or(r.Shape, pick(r, oneLink, oneLink, bridge, ring, oneNode, allLinks, anyLinks))
-	kind := dropsLarge
+	kind := history.DropsLarge
 	if r.oneIn(2) && r.has(virtual) {
-		kind = dropsJumbo
+		kind = history.DropsJumbo
 	}
 	r.breakFor(r.drawWatchedDuration(), r.drawDefects(s, kind))
 }
 
 // drawDefects gives each link of a shape one of some defects, in both directions or in one.
-func (r *run) drawDefects(s shape, kinds ...defect) defects {
+func (r *run) drawDefects(s shape, kinds ...history.Defect) defects {
 	r.sayf("the shape is %q", s)
 	broken := defects{}
 	mixed := r.oneIn(2) && r.Shape == ""
@@ -98,7 +99,6 @@ func (r *run) drawDefects(s shape, kinds ...defect) defects {
 
 // breakFor breaks some routes for a time, and watches the service meanwhile.
 func (r *run) breakFor(d time.Duration, broken defects) {
-	r.current.splits = true // AMQP clients have no relay
 	r.current.looksDead = refusesSeveral(broken)
 	w := r.newWatch(d)
 	restore := r.breakRoutes(broken)
@@ -111,7 +111,7 @@ func (r *run) breakFor(d time.Duration, broken defects) {
 func refusesSeveral(broken defects) bool {
 	for a, first := range broken {
 		for b, second := range broken {
-			if a != b && a.to == b.to && first == refusing && second == refusing {
+			if a != b && a.to == b.to && first == history.Refusing && second == history.Refusing {
 				return true
 			}
 		}
@@ -151,18 +151,15 @@ func (r *run) breakLinksUnderLoad() {
 	r.startLoad()
 	for i, s := range []shape{oneLink, bridge, ring} {
 		r.Shape = s
-		r.inflictUntilSpared(i, fault{name: string(s), alone: true, run: (*run).measureBrokenLinks})
+		r.inflictNumber(i, fault{name: string(s), alone: true, run: (*run).measureBrokenLinks})
 	}
 	r.finish()
 }
 
 func (r *run) measureBrokenLinks() {
-	r.breakFor(r.Duration, r.drawDefects(r.Shape, silent))
+	r.breakFor(r.Duration, r.drawDefects(r.Shape, history.Silent))
 	r.awaitService(r.members, time.Now())
-	note := func(name string, value float64) {
-		name = fmt.Sprint(r.Shape, ": ", name)
-		r.outcome.Figures[name] = max(r.outcome.Figures[name], value)
-	}
+	note := func(name string, value float64) { r.outcome.noteMost(fmt.Sprint(r.Shape, ": ", name), value) }
 	events := filter(r.observer.events()[r.current.events:], func(e history.Event) bool { return e.Queue == steadyQueue })
 	for _, m := range r.members {
 		note("pause of confirms, ms", longestPause(events, history.Confirmed, m, r.current.began).Seconds()*1000)

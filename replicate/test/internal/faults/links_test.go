@@ -4,14 +4,13 @@ package faults
 
 import (
 	"flag"
-	"net/netip"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/test/planted"
-	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 )
 
 // Goal: a cluster serves while its network is partly broken. Method: the faults of links.go, under the watch of watch.go.
@@ -21,7 +20,7 @@ var linksFor = flag.Duration("links", 0, "how long each fault of TestBrokenLinks
 var partialFaults = []string{"broken links", "large packets", "lost connections"}
 
 // watched returns a run with one fault, which lasts just long enough for a watch.
-func watched(setUp string, seed uint64, kind string, s shape, d defect) spec {
+func watched(setUp string, seed uint64, kind string, s shape, d history.Defect) spec {
 	return spec{
 		SetUp: setUp, Seed: seed, Faults: 1, Kinds: []string{kind}, Shape: s, Defect: d, Duration: rerouteLimit, NoFlows: true, Loops: true,
 	}
@@ -29,9 +28,9 @@ func watched(setUp string, seed uint64, kind string, s shape, d defect) spec {
 
 func TestPartlyBrokenNetworks(t *testing.T) {
 	perform(t,
-		watched("fixed", 1, "broken links", oneLink, silent),
-		watched("five", 2, "broken links", ring, silent),
-		watched("fixed", 2, "large packets", oneLink, dropsJumbo),
+		watched("fixed", 1, "broken links", oneLink, history.Silent),
+		watched("five", 2, "broken links", ring, history.Silent),
+		watched("fixed", 2, "large packets", oneLink, history.DropsJumbo),
 		watched("three", 3, "lost connections", oneNode, ""),
 		// A proxy finds its host before its lease is back, and then proposes nothing to the group of its consumer.
 		spec{SetUp: "three", Seed: 5006, Faults: 1, Kinds: []string{"large packets"}, Shape: allLinks, Duration: 28 * time.Second,
@@ -45,55 +44,17 @@ func TestBrokenLinksUnderLoad(t *testing.T) {
 	}
 	require.GreaterOrEqual(t, *linksFor, rerouteLimit, "a shorter fault is not watched")
 	s := spec{SetUp: "five", Seed: freshSeed(), Real: *processes, Scenario: "broken links", Duration: *linksFor}
-	logFigures(t, mustPass(t, s).Figures)
-}
-
-// A mistake here would excuse nodes without a trace.
-func TestWhoReachesWhom(t *testing.T) {
-	var nodes []*member
-	for i := range byte(5) {
-		nodes = append(nodes, &member{args: app.Args{IP: netip.AddrFrom4([4]byte{10, 0, 0, i})}})
-	}
-	only := func(works func(a, b int) bool) reach {
-		n := reach{nodes, defects{}}
-		for b := range nodes {
-			for a := range b {
-				if !works(a, b) {
-					n.broken[routeOf(nodes[a], nodes[b])] = silent
-				}
-			}
-		}
-		return n
-	}
-	inRing := only(func(a, b int) bool { return b-a == 1 || b-a == 4 })
-	require.True(t, inRing.whole())
-	require.False(t, inRing.chained())
-	require.Equal(t, nodes[1:2], inRing.relays(nodes[0], nodes[2]))
-
-	inChain := only(func(a, b int) bool { return b-a == 1 })
-	require.False(t, inChain.whole())
-	require.True(t, inChain.chained())
-	require.Equal(t, nodes, inChain.electable(nodes))
-	require.True(t, inChain.reachesAnyLeader(nodes[2], nodes))
-	require.False(t, inChain.reachesAnyLeader(nodes[1], nodes))
-
-	inHalves := only(func(a, b int) bool { return a < 2 == (b < 2) })
-	require.False(t, inHalves.whole())
-	require.False(t, inHalves.chained())
-	require.Equal(t, nodes[2:], inHalves.electable(nodes))
-
-	nodes[1].down = true
-	require.False(t, inRing.reaches(nodes[0], nodes[2]))
+	mustPass(t, s)
 }
 
 func plantedInPaths() []search {
 	const router = "replicate/internal/transport/router.go"
-	cut := watched("fixed", 0, "broken links", oneLink, silent)
+	cut := watched("fixed", 0, "broken links", oneLink, history.Silent)
 	const handshake = "replicate/internal/mtls/handshake.go"
 	smallRecords := plantedBug{
 		name: "a probe makes no jumbo frame", file: handshake,
 		right: "Disabled: fullRecords", wrong: "Disabled: false", finding: `I50 .*`,
-	}.foundBy(watched("fixed", 0, "large packets", oneLink, dropsJumbo), repeats{1, 3})
+	}.foundBy(watched("fixed", 0, "large packets", oneLink, history.DropsJumbo), repeats{1, 3})
 	inServer := planted.Edit{File: handshake, Right: "Disabled = fullRecords", Wrong: "Disabled = false"}
 	smallRecords.edits = append(smallRecords.edits, inServer)
 	return []search{

@@ -39,7 +39,6 @@ func TestLeaders(t *testing.T) {
 		t.Skip("needs -leaders, and root")
 	}
 	figures := mustPass(t, spec{SetUp: "fixed", Seed: freshSeed(), Real: true, Scenario: "failovers", Size: *leaders}).Figures
-	logFigures(t, figures)
 	checkBound(t, figures, "kill p50", *leadersMedian)
 	checkBound(t, figures, "kill p99", *leadersP99)
 }
@@ -48,7 +47,6 @@ func TestLeaders(t *testing.T) {
 func TestReplacingAllNodes(t *testing.T) {
 	needProcesses(t)
 	figures := mustPass(t, spec{SetUp: "three", Seed: freshSeed(), Real: true, Scenario: "replace all", Size: 9}).Figures
-	logFigures(t, figures)
 	checkBound(t, figures, "slowest confirm", *confirmLimit)
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/world"
 )
 
@@ -46,7 +47,7 @@ func (m *member) alive() bool {
 	}
 }
 
-func (r *run) newMember(role app.Role) *member {
+func (r *run) newMember(role history.Role) *member {
 	r.numbering.member++
 	m := &member{slot: app.NoSlot, down: true}
 	m.args = app.Args{Member: r.numbering.member, Role: role, IP: r.world.NewMachine(), HostName: fmt.Sprint("host", r.numbering.member)}
@@ -56,7 +57,7 @@ func (r *run) newMember(role app.Role) *member {
 	return m
 }
 
-func (r *run) addMember(role app.Role) *member {
+func (r *run) addMember(role history.Role) *member {
 	m := r.newMember(role)
 	r.members = append(r.members, m)
 	return m
@@ -64,6 +65,10 @@ func (r *run) addMember(role app.Role) *member {
 
 func filter[T any](all []T, keep func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(x T) bool { return !keep(x) })
+}
+
+func every[T any](all []T, ok func(T) bool) bool {
+	return !slices.ContainsFunc(all, func(x T) bool { return !ok(x) })
 }
 
 func without(members []*member, out ...*member) []*member {
@@ -115,6 +120,9 @@ func (r *run) start(m *member) {
 	r.sayf("start %v as p%d%s", m, args.Process, map[bool]string{true: ", with FastTransient"}[args.Config.FastTransient])
 	m.started = time.Now()
 	p := r.observer.newProcess(args)
+	if !args.Stranger {
+		r.observer.note(p, history.Event{Kind: history.Runs, IP: args.IP, Text: string(args.Role)})
+	}
 	p.Process = r.world.Start(args, m.volume, func(out app.Output) { r.observer.take(p, out) })
 	m.process = p
 	m.down = false
@@ -131,9 +139,21 @@ func (r *run) startShuffled(members []*member) {
 func (r *run) ended(m *member) app.Exit {
 	m.down = true
 	r.current.ends++
-	r.observer.end(m.process)
-	r.noteEnd(m, m.process.Exit())
+	r.observer.note(m.process, history.Event{Kind: history.Ended, Text: string(m.process.Exit().Reason)})
 	return m.process.Exit()
+}
+
+// note records what the director does to some members.
+func (r *run) note(kind history.Kind, members ...*member) {
+	for _, m := range members {
+		r.observer.note(m.process, history.Event{Kind: kind})
+	}
+}
+
+// hinder says that a fault keeps some members from their work, although they may run, until release is called.
+func (r *run) hinder(members ...*member) (release func()) {
+	r.note(history.Hindered, members...)
+	return func() { r.note(history.Freed, members...) }
 }
 
 // kill is kill -9. The members stay down until start.
@@ -181,9 +201,8 @@ func (r *run) sendStop(m *member, method app.StopMethod) {
 
 // supervise restarts the processes that have ended for a good reason. Any other end fails the run, and so does a Wrong event.
 func (r *run) supervise() {
-	r.followAbsences()
-	if wrong := r.observer.firstWrong(); wrong != "" {
-		r.failf("%s", wrong)
+	if r.observer.hasWrong() {
+		r.abort()
 	}
 	for _, m := range r.running() {
 		if !m.alive() && r.judgeExit(m, r.ended(m)) {
@@ -241,13 +260,26 @@ const pollInterval = 100 * time.Millisecond
 // until waits for a condition, and fails the run if that takes too long.
 func (r *run) until(what string, limit time.Duration, ok func() bool) {
 	if !r.within(r.limit(limit), ok) {
-		r.failf("not within %v: %s", r.limit(limit), what)
+		r.hangf("not within %v: %s", r.limit(limit), what)
 	}
 }
 
 func (r *run) within(limit time.Duration, ok func() bool) bool {
 	for end := time.Now().Add(limit); !ok(); r.wait(pollInterval) {
 		if time.Now().After(end) {
+			return false
+		}
+	}
+	return true
+}
+
+// withinBehindSuspects is within for a wait that depends on a queue, which ok may change. Any message becomes a suspect if faults end its
+// consumer twice. It then waits as the manual says, and so do the messages behind it.
+func (r *run) withinBehindSuspects(limit time.Duration, queue *string, ok func() bool) bool {
+	end := time.Now().Add(limit)
+	for left := limit; !r.within(left, ok); {
+		left = time.Until(end.Add(history.SuspectsDelay(r.observer.events(), r.rules, *queue)))
+		if left <= 0 {
 			return false
 		}
 	}
@@ -305,7 +337,7 @@ func (r *run) call(m *member, order app.Order) app.Reply {
 			r.supervise()
 			return app.Reply{Err: "the process has ended"}
 		case <-late:
-			r.failf("%v does not answer the order %q, although its context has ended", m, order.Verb)
+			r.hangf("%v does not answer the order %q, although its context has ended", m, order.Verb)
 		case <-time.After(pollInterval):
 			r.supervise()
 		}

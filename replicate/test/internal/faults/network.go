@@ -5,12 +5,58 @@ package faults
 // The faults that strike the network.
 
 import (
+	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/world"
 )
+
+// route is one direction between two machines.
+type route struct{ from, to netip.Addr }
+
+func routeOf(from, to *member) route { return route{from.args.IP, to.args.IP} }
+
+// defects has the broken routes.
+type defects map[route]history.Defect
+
+// jumboBytes is the MTU of a tunnel between machines that have an MTU of 9,000. Hellos are smaller, so all pings pass.
+const jumboBytes = 8900
+
+// breakRoutes adds to the broken routes, until restore is called.
+func (r *run) breakRoutes(broken defects) (restore func()) {
+	for at, defect := range broken {
+		r.observer.note(nil, history.Event{Kind: history.Breaks, IP: at.from, To: at.to, Text: string(defect)})
+		r.broken[at] = defect
+		switch defect {
+		case history.Silent:
+			r.world.Cut(at.from, at.to)
+		case history.Refusing:
+			r.world.Refuse(at.from, at.to)
+		case history.DropsLarge:
+			r.world.DropLarge(at.from, at.to)
+		case history.DropsJumbo:
+			w, _ := r.world.(*world.Bubble)
+			w.DropAbove(at.from, at.to, jumboBytes)
+		}
+	}
+	return func() {
+		r.sayf("restore the network")
+		r.lastRepair = time.Now()
+		for at := range broken {
+			r.world.Restore(at.from, at.to)
+			delete(r.broken, at)
+			r.observer.note(nil, history.Event{Kind: history.Breaks, IP: at.from, To: at.to})
+		}
+	}
+}
+
+// network returns that between the brokers.
+func (r *run) network() history.Network[*member] {
+	return history.Network[*member]{Nodes: r.brokers(), Defect: func(from, to *member) history.Defect { return r.broken[routeOf(from, to)] }}
+}
 
 // cutOff cuts both directions between some members and the rest of others.
 func (r *run) cutOff(some, others []*member) (restore func()) {
@@ -22,29 +68,17 @@ func (r *run) cutsAround(some, others []*member) defects {
 	cuts := defects{}
 	for _, a := range some {
 		for _, b := range without(others, some...) {
-			cuts[routeOf(a, b)] = silent
-			cuts[routeOf(b, a)] = silent
+			cuts[routeOf(a, b)] = history.Silent
+			cuts[routeOf(b, a)] = history.Silent
 		}
 	}
 	return cuts
 }
 
-// fateAfter returns what becomes of the job of a member that was out of reach for some time.
-func fateAfter(d time.Duration) fate {
-	switch {
-	case d < lease/4:
-		return survives
-	case d > 3*lease/2:
-		return oneFailure
-	}
-	return ""
-}
-
 // isolate cuts one member off. The others name a node that has been away for long, and that node knows that it is alone.
 func (r *run) isolate(m *member, from []*member) {
 	d := r.drawOutage()
-	r.strikes(m, fateAfter(d))
-	r.current.splits = true
+	r.strike(m)
 	w := r.newWatch(d)
 	restore := r.cutOff([]*member{m}, from)
 	w.last()
@@ -84,7 +118,7 @@ func (r *run) cutOneWay() {
 	r.sayf("cut what %v sends to %v", from, to)
 	cuts := defects{}
 	for _, m := range to {
-		cuts[routeOf(from, m)] = silent
+		cuts[routeOf(from, m)] = history.Silent
 	}
 	r.breakFor(r.drawDuration(), cuts)
 }
@@ -101,13 +135,12 @@ func (r *run) refuseFollower() {
 	leader := r.anyLeader()
 	follower := pick(r, without(r.brokers(), leader)...)
 	r.sayf("%v refuses %v", leader, follower)
-	r.breakFor(r.draw(2*lease), defects{routeOf(follower, leader): refusing})
+	r.breakFor(r.draw(2*lease), defects{routeOf(follower, leader): history.Refusing})
 }
 
 func (r *run) unplug() {
 	w, _ := r.world.(*world.Namespaces)
-	m := r.anyMember()
-	r.strikes(m, "")
+	m := r.strike(r.anyMember())
 	defer r.hinder(m)()
 	w.SetLink(m.args.IP, false)
 	r.last(r.drawDuration())
@@ -117,12 +150,8 @@ func (r *run) unplug() {
 // resetConnections breaks the connections of a member several times, also during handshakes and resends.
 func (r *run) resetConnections() {
 	w, _ := r.world.(*world.Bubble)
-	m := r.anyMember()
-	r.strikes(m, "")
-	if m.args.Role == app.Node {
-		r.current.fates[m] = survives
-	}
-	r.current.splits = true
+	m := r.strike(r.anyMember())
+	defer r.hinder(m)()
 	for range 1 + r.random.IntN(5) {
 		r.sayf("reset the connections of %v", m)
 		w.Reset(m.args.IP)
@@ -135,8 +164,7 @@ const longestElection = time.Second
 
 func (r *run) slowNetwork() {
 	w, _ := r.world.(*world.Bubble)
-	m := r.anyMember()
-	r.current.victims = []*member{m}
+	m := r.strike(r.anyMember())
 	extra := r.draw(pick(r, 20*time.Millisecond, 200*time.Millisecond, time.Second))
 	r.sayf("delay the traffic of %v by %v", m, extra)
 	for _, other := range without(r.members, m) {
@@ -154,6 +182,9 @@ func (r *run) slowNetwork() {
 func (r *run) trap(m *member, silent bool) {
 	trap := app.Trap{Bytes: r.random.IntN(3000), Incoming: r.oneIn(2), Silent: silent}
 	r.sayf("a trap for %v: %+v", m, trap)
+	if r.has(cluster) { // it may move to another node, and its exclusive queues do not move with it
+		r.hinder(m)()
+	}
 	sprung := r.send(m, app.Order{Verb: app.SetTrap, Trap: trap})
 	r.until("the trap has sprung", settleLimit, func() bool {
 		r.burst(m)
@@ -163,19 +194,11 @@ func (r *run) trap(m *member, silent bool) {
 
 // breakConnection also hits handshakes and resends. In a cluster, a client whose handshake fails moves to another node.
 func (r *run) breakConnection() {
-	m, breaks := r.anyClient(), 1+r.random.IntN(4)
-	r.strikes(m, survives)
-	if r.has(cluster) && breaks > 1 {
-		delete(r.current.fates, m)
-	}
-	for range breaks {
+	m := r.strike(r.anyClient())
+	for range 1 + r.random.IntN(4) {
 		r.trap(m, false)
 	}
 }
 
 // silenceConnection is a connection that a NAT has forgotten: the client must notice, and a new one works.
-func (r *run) silenceConnection() {
-	m := r.anyClient()
-	r.strikes(m, survives)
-	r.trap(m, true)
-}
+func (r *run) silenceConnection() { r.trap(r.strike(r.anyClient()), true) }

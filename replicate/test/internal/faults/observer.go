@@ -3,8 +3,9 @@
 package faults
 
 import (
-	"fmt"
+	"encoding/json"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -17,19 +18,16 @@ import (
 
 // observer takes the output of all processes. Its methods may be called concurrently.
 type observer struct {
-	transcript *os.File // is written without a buffer, so that a crash loses nothing
+	transcript, saved *os.File // are written without a buffer, so that a crash loses nothing
 
-	mu      sync.Mutex // guards below, and the progress of all processes
-	history []history.Event
-	wrong   string
-	replies map[int]chan app.Reply // by order
-	open    map[string]openMessage // by name: what is published to a queue with consumers, and not acked yet
-}
-
-type openMessage struct {
-	queue     string
-	confirmed time.Time // zero before the confirm
-	searched  bool      // firstOpen has found no earlier ack
+	mu        sync.Mutex // guards below, and the progress of all processes
+	history   []history.Event
+	timeline  history.Timeline
+	delivered map[history.Event]bool // each replica reports each delivery
+	wrong     bool
+	replies   map[int]chan app.Reply   // by order
+	open      map[string]history.Event // by name: the confirms of the messages that consumers still owe
+	acked     map[string]bool          // by name; a real process may report an ack before another reports the confirm
 }
 
 // process is one life of a member.
@@ -48,16 +46,21 @@ type progress struct {
 
 // longJob is the last delivery of the long job of a slot.
 type longJob struct {
-	process, deliveries, failures int
-	cancelled                     string // the cause; "": its handler runs
+	deliveries int
+	cancelled  bool
 }
 
-func (j longJob) runs() bool { return j.deliveries > 0 && j.cancelled == "" }
+func (j longJob) runs() bool { return j.deliveries > 0 && !j.cancelled }
 
-func newObserver(transcript string) *observer {
-	f, err := os.OpenFile(transcript, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+func newObserver(dir string) *observer {
+	transcript, err := os.OpenFile(filepath.Join(dir, transcriptFile), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	must(err)
-	return &observer{transcript: f, replies: map[int]chan app.Reply{}, open: map[string]openMessage{}}
+	saved, err := os.Create(filepath.Join(dir, history.EventsFile))
+	must(err)
+	return &observer{
+		transcript: transcript, saved: saved,
+		delivered: map[history.Event]bool{}, replies: map[int]chan app.Reply{}, open: map[string]history.Event{}, acked: map[string]bool{},
+	}
 }
 
 func (o *observer) write(line string) {
@@ -76,11 +79,14 @@ func (o *observer) expect(order int) <-chan app.Reply {
 	return o.replies[order]
 }
 
-func (o *observer) end(p *process) { o.note(p, history.Ended, string(p.Exit().Reason)) }
-
-// note records what a process cannot report itself.
-func (o *observer) note(p *process, kind history.Kind, text string) {
-	e := history.Event{At: time.Now(), Process: p.args.Process, Member: p.args.Member, Kind: kind, Text: text}
+// note records what a process cannot report itself. p is nil for an event of the whole run.
+func (o *observer) note(p *process, e history.Event) {
+	e.At = time.Now()
+	if p == nil {
+		p = &process{}
+	}
+	e.Process = p.args.Process
+	e.Member = p.args.Member
 	o.take(p, app.Output{Event: &e})
 }
 
@@ -93,75 +99,63 @@ func (o *observer) take(p *process, out app.Output) {
 		return
 	}
 	e := *out.Event
-	if e.Kind == history.Wrong && o.historyShortenedLocked(e) {
-		return
+	if e.Kind == history.Delivers {
+		key := history.Event{Queue: e.Queue, Name: e.Name, Call: e.Call, Count: e.Count}
+		if o.delivered[key] {
+			return
+		}
+		o.delivered[key] = true
 	}
 	o.write(e.String())
+	must(json.NewEncoder(o.saved).Encode(e))
 	o.history = append(o.history, e)
+	o.timeline.Add(e)
 	switch e.Kind {
 	case history.Wrong:
-		if o.wrong == "" {
-			o.wrong = e.String()
-		}
+		o.wrong = true
 	case history.Served:
 		p.progress.served[e.Name] = e.At
 	case history.Holds:
-		p.progress.job = longJob{process: e.Process, deliveries: e.Count, failures: e.Failures}
+		p.progress.job = longJob{deliveries: e.Count}
 	case history.Cancelled:
 		if p.progress.job.deliveries == e.Count {
-			p.progress.job.cancelled = e.Text
+			p.progress.job.cancelled = true
 		}
 	case history.Owns:
 		p.progress.owner = true
-	default:
-		o.followLocked(p, e)
-	}
-}
-
-// followLocked keeps track of the messages that consumers still owe. The ack of a real process may be read before the attempt of another,
-// and firstOpen allows for that.
-func (o *observer) followLocked(p *process, e history.Event) {
-	if !p.args.Plan.Consumed(e.Queue) {
-		return
-	}
-	_, isOpen := o.open[e.Name]
-	switch {
-	case e.Kind == history.Tried:
-		o.open[e.Name] = openMessage{queue: e.Queue}
-	case e.Kind == history.Confirmed && isOpen:
-		o.open[e.Name] = openMessage{queue: e.Queue, confirmed: e.At}
-	case e.Kind == history.Acks || e.Kind == history.Refused:
+	case history.Confirmed:
+		if p.args.Plan.Consumed(e.Queue) && !o.acked[e.Name] {
+			o.open[e.Name] = e
+		}
+	case history.Acks:
+		o.acked[e.Name] = true
 		delete(o.open, e.Name)
 	}
 }
 
-// firstOpen describes a message that was confirmed before a moment, and that no consumer has acked. "": there is none.
-func (o *observer) firstOpen(before time.Time) string {
+// firstOpen returns a message that was confirmed before a moment, and that no consumer has acked. "": there is none.
+func (o *observer) firstOpen(before time.Time) (queue, name string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for name, m := range o.open {
-		if m.confirmed.IsZero() || !m.confirmed.Before(before) {
-			continue
+	for _, e := range o.open {
+		if e.At.Before(before) {
+			return e.Queue, e.Name
 		}
-		// The history is not sorted by time, so all of it is searched. Once is enough, because followLocked sees later acks.
-		isAck := func(e history.Event) bool {
-			return e.Name == name && e.Kind == history.Acks && (e.Queue == m.queue || e.Queue == app.DeadLetters)
-		}
-		if !m.searched && slices.ContainsFunc(o.history, isAck) {
-			delete(o.open, name)
-			continue
-		}
-		m.searched = true
-		o.open[name] = m
-		return fmt.Sprint(m.queue, "/", name)
 	}
-	return ""
+	return "", ""
 }
 
-func (o *observer) firstWrong() string {
+func (o *observer) hasWrong() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.wrong
+}
+
+// serves reports whether a process has been entitled to service since a moment.
+func (o *observer) serves(p *process, since time.Time) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.timeline.Entitled(p.args.Process, history.Service, "", since, time.Now())
 }
 
 // events returns the history so far, which the caller must not change.
@@ -209,11 +203,4 @@ const fastElection = "elect new leaders at once"
 
 func isFastElection(e history.Event) bool {
 	return e.Kind == history.Log && strings.Contains(e.Text, fastElection)
-}
-
-// historyShortenedLocked reports whether a complaint is about a record that a broker has given up on purpose, and has said so.
-func (o *observer) historyShortenedLocked(wrong history.Event) bool {
-	return strings.HasPrefix(wrong.Text, app.RecordGone) && slices.ContainsFunc(o.history, func(e history.Event) bool {
-		return e.Kind == history.Log && strings.Contains(e.Text, "the history of jobs is shortened")
-	})
 }

@@ -69,7 +69,6 @@ func (r *run) proveNeeded(m *member) {
 	}
 	r.awaitSettled()
 	other := pick(r, without(r.brokers(), m)...)
-	clear(r.current.fates)
 	r.kill(other)
 	r.awaitService(without(r.brokers(), other), time.Now())
 	r.start(other)
@@ -128,8 +127,7 @@ func (r *run) wipeWitness() {
 func (r *run) copyOf(m *member) world.Volume {
 	v := r.world.NewVolume()
 	if !m.down && r.has(real) {
-		m.realProcess().Pause()
-		defer m.realProcess().Resume()
+		defer r.freeze(m)()
 	}
 	r.sayf("copy the directory of %v", m)
 	m.volume.CopyTo(v)
@@ -235,7 +233,6 @@ func writtenBytes(dir string) map[string]int {
 func (r *run) newHostName() {
 	m := r.anyBroker()
 	m.args.HostName = fmt.Sprintf("pod-%08x", r.random.Uint32())
-	r.strikes(m, oneFailure)
 	r.bounce(r.kill, m)
 }
 

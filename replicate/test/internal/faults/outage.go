@@ -9,13 +9,10 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
-	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 )
 
 // briefDeadline is an ack deadline that a fault can outlast.
@@ -35,55 +32,28 @@ func (r *run) drawLoops() app.Loops {
 	}
 }
 
-// clientLoop has NoRetry, so that the messages of a lost client do not become suspects, for which its other jobs would wait.
-var clientLoop = bourse.Queue{Name: app.ClientLoop, DeadLetter: bourse.DeadLetter{RoutingKey: app.DeadLetters}, MaxRetries: bourse.NoRetry}
-
-// settleLoops fills the prefetch buffers of the slow loops, and waits until each loop goes on. All messages that have failed so far are
-// then in the history.
+// settleLoops fills the prefetch buffers of the slow loops, and waits until each loop goes on.
 func (r *run) settleLoops() {
-	since := time.Now()
-	if r.plan.Loops.RunOnClients() {
-		r.awaitSlowLoops(app.ClientLoop, r.clients(), app.ClientPrefetch, since)
-	}
 	if !r.has(loops) {
 		return
 	}
-	consumers := filter(r.brokers(), func(m *member) bool { return m.slot != app.NoSlot })
-	r.awaitSlowLoops(app.SlowLoop, consumers, cmp.Or(r.plan.Loops.SlowPrefetch, app.DefaultPrefetch), since)
-	r.awaitOnlyConsumers(app.QuickLoop, consumers)
-	r.awaitCount(consumers[0], app.QuickLoop, 0)
-	r.awaitCount(consumers[0], app.DeadLetters, 0)
-	r.wait(pollInterval) // the output of a real process is on its way
-}
-
-// awaitSlowLoops gives a queue a backlog, and waits until each of its consumers has got a message after a moment.
-func (r *run) awaitSlowLoops(queue string, consumers []*member, prefetch int, since time.Time) {
 	const spare = 8 // keeps a buffer full for so many seconds
-	topUp := app.Order{Verb: app.TopUpSlowLoop, Queue: queue, Count: len(consumers) * (prefetch + spare)}
-	r.until(queue+" has a backlog", settleLimit, func() bool { return r.call(consumers[0], topUp).Err == "" })
+	since, consumers := time.Now(), r.workers()
+	backlog := len(consumers) * (cmp.Or(r.plan.Loops.SlowPrefetch, app.DefaultPrefetch) + spare)
+	topUp := app.Order{Verb: app.TopUpSlowLoop, Queue: app.SlowLoop, Count: backlog}
+	r.until("the slow loop has a backlog", settleLimit, func() bool { return r.call(consumers[0], topUp).Err == "" })
 	for _, m := range consumers {
 		r.until(fmt.Sprint("I45: the slow loop of ", m, " goes on"), serveLimit, func() bool {
-			return r.observer.unserved(m.process, []string{queue}, since) == ""
+			return r.observer.unserved(m.process, []string{app.SlowLoop}, since) == ""
 		})
 	}
-	r.awaitOnlyConsumers(queue, consumers)
-}
-
-func (r *run) awaitOnlyConsumers(queue string, consumers []*member) {
-	r.until("I45: each loop is a consumer of "+queue+", and nobody else is", serveLimit, func() bool {
-		reply := r.call(consumers[0], app.Order{Verb: app.CountConsumers, Queue: queue})
-		return reply.Err == "" && reply.Count == len(consumers)
-	})
-}
-
-// checkLoops returns what has happened in the episode to the messages of the loops and should not have, or "".
-func (r *run) checkLoops() string {
-	if !r.has(loops) {
-		return ""
+	for _, queue := range []string{app.SlowLoop, app.QuickLoop} {
+		r.until("I45: each loop is a consumer of "+queue+", and nobody else is", serveLimit, func() bool {
+			reply := r.call(consumers[0], app.Order{Verb: app.CountConsumers, Queue: queue})
+			return reply.Err == "" && reply.Count == len(consumers)
+		})
 	}
-	wrong := history.CheckLoops(r.observer.events(), r.current.events, []string{app.QuickLoop, app.SlowLoop})
-	slices.Sort(wrong)
-	return strings.Join(samples(wrong), "\n")
+	r.awaitCount(consumers[0], app.QuickLoop, 0)
 }
 
 // stopAllNodes shuts all nodes down, mostly while their clients go on.
@@ -99,7 +69,7 @@ func (r *run) stopAllNodes() {
 
 // restartMajority shuts down all nodes but one, or only a majority of the voters.
 func (r *run) restartMajority() {
-	voters := r.current.absences.voters
+	voters := r.voterNodes()
 	victims := r.some(len(voters)/2+1, voters)
 	if r.oneIn(2) {
 		victims = without(r.brokers(), r.anyBroker())
@@ -128,11 +98,6 @@ func (r *run) outage(nodes []*member, downtime time.Duration) {
 		r.wait(r.draw(startGap))
 		r.start(m)
 	}
-	if !r.current.absences.noted {
-		for _, m := range r.brokers() {
-			r.current.fates[m] = noFailure
-		}
-	}
 }
 
 // stopInTurn shuts nodes down with drawn gaps, in which the one before may not have ended. The last ones have no majority, and must not
@@ -160,33 +125,4 @@ func (r *run) stopInTurn(nodes []*member, longestGap time.Duration) {
 		stopping = append(stopping, m)
 	}
 	r.until("the nodes have shut down", shutdownLimit, allEnded)
-}
-
-// sparePrefetched is a scenario without workloads, in which one of three nodes has prefetched messages that must not fail. First its peers
-// and then the node itself shut down, and all restart. Then only its peers restart, for longer than it trusts its lease.
-func (r *run) sparePrefetched() {
-	r.setUp.clients = 0
-	r.provide()
-	r.startShuffled(r.members)
-	r.awaitSettled()
-	for _, stopsToo := range []bool{true, false} {
-		holder := pick(r, r.members...)
-		r.succeed(holder, app.Order{Verb: app.Prefetch})
-		victims := without(r.members, holder)
-		r.stop(victims...)
-		if stopsToo {
-			r.last(3 * time.Second) // a leader steps down, so that its last commands are not even in its own log
-			r.stop(holder)
-			victims = r.members
-		} else {
-			r.last(8 * time.Second)
-		}
-		r.startShuffled(victims)
-		r.awaitSettled()
-		if unharmed := r.succeed(holder, app.Order{Verb: app.CountUnharmed}).Count; unharmed != app.Prefetched {
-			r.failf("I46: %d of %d prefetched messages are ready without a failure, after a restart of %v", unharmed, app.Prefetched, victims)
-		}
-		r.outcome.Faults["outage"]++
-	}
-	r.stopAll()
 }

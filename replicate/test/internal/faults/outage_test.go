@@ -18,7 +18,7 @@ func loopsIn(setUp string, seed uint64, kinds ...string) spec {
 func TestLoops(t *testing.T) {
 	t.Parallel()
 	s := loopsIn("three", 1, "stop all nodes", "restart a majority", "no descriptors", "no inodes")
-	require.GreaterOrEqual(t, mustPass(t, s).Figures["faults that excuse no failure"], 2.0)
+	require.GreaterOrEqual(t, mustPass(t, s).Unexcused, 2)
 }
 
 // Each of these faults costs the clients their sessions.
@@ -27,12 +27,6 @@ func TestLoopsOfClients(t *testing.T) {
 	s := loopsIn("server", 1, "cut a client", "kill", "stop a server")
 	s.Duration = 2 * lease
 	mustPass(t, s)
-}
-
-// With -processes this test has real ones.
-func TestPrefetchedMessagesAreSpared(t *testing.T) {
-	t.Parallel()
-	mustPass(t, spec{SetUp: "three", Seed: 1, Scenario: "spare prefetched", Real: *processes})
 }
 
 func plantedInOutages() []search {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/world"
 )
 
@@ -27,15 +28,15 @@ const (
 // awaitLinksNamed waits until each node names the links for which it needs a relay. Nobody can tell that a link drops large packets
 // before it has had some to carry.
 func (w *watch) awaitLinksNamed() {
-	n := w.reach()
-	for _, from := range n.nodes {
-		for _, to := range n.nodes {
-			if n.dials(from, to) {
+	n := w.network()
+	for _, from := range n.Nodes {
+		for _, to := range n.Nodes {
+			if n.Dials(from, to) {
 				continue
 			}
 			w.brokenLinks = append(w.brokenLinks, link{from, to})
-			out, back, relays := n.broken[routeOf(from, to)], n.broken[routeOf(to, from)], n.relays(from, to)
-			if len(relays) > 0 && (out == silent || out == refusing || back == silent) {
+			out, back, relays := n.Defect(from, to), n.Defect(to, from), n.Relays(from, to)
+			if len(relays) > 0 && (out == history.Silent || out == history.Refusing || back == history.Silent) {
 				what := fmt.Sprintf("I51 it names its link to %v, and one of the relays %v", to, relays)
 				w.untilEach([]*member{from}, what, canaryLimit, func(s *app.Status) bool { return w.namesLink(s, link{from, to}, relays) })
 			}
@@ -51,15 +52,12 @@ func (w *watch) namesLink(s *app.Status, l link, relays []*member) bool {
 	})
 }
 
-// checkNoOtherLinkNamed checks that no problem names a link that works. A busy computer can make any link look broken.
+// checkNoOtherLinkNamed checks that no problem names a link that works.
 func (w *watch) checkNoOtherLinkNamed() {
-	if w.has(real) {
-		return
-	}
 	for _, m := range w.brokers() {
 		for _, p := range w.status(m).Cluster.Problems {
-			if ends := w.nodes(p.Reporter, p.Node); p.Kind == brokenLink && len(ends) == 2 && w.reach().linked(ends[0], ends[1]) {
-				w.failf("I51 %v names a link that works: %s", m, p.Text)
+			if ends := w.nodes(p.Reporter, p.Node); p.Kind == brokenLink && len(ends) == 2 && w.network().Linked(ends[0], ends[1]) {
+				w.latef("I51 %v names a link that works: %s", m, p.Text)
 			}
 		}
 	}

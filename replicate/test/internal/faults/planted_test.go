@@ -3,6 +3,7 @@
 package faults
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -20,7 +21,7 @@ import (
 func finds(t *testing.T, program string, s spec, seeds int, want string) int {
 	for s.Seed = 1; s.Seed <= uint64(seeds); s.Seed++ {
 		_, err := launch(program, s)
-		if err == nil {
+		if err == nil || errors.Is(err, errInconclusive) {
 			continue
 		}
 		require.Regexp(t, want, err.Error())

@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 )
 
 // join starts a new node in a zone. Its broker opens late, so that a promotion which does not wait for it is seen.
@@ -41,6 +42,7 @@ func (r *run) dismiss(themselves bool, nodes ...*member) {
 	r.current.victims = nodes
 	r.members = without(r.members, nodes...)
 	r.leaving = nodes
+	r.note(history.Stops, nodes...)
 	for _, m := range nodes {
 		m.args.Config.NoRejoin = true // a node that is restarted after its removal would otherwise join again
 	}
@@ -141,6 +143,7 @@ func (r *run) setVoters(voters int) {
 // demoteVoters lets all voters but one become spares, and then promotes them again.
 func (r *run) demoteVoters() {
 	usual := r.voters
+	defer r.hinder(r.brokers()...)() // the only voter bears no fault
 	r.setVoters(1)
 	r.disturb()
 	r.awaitSettled()
@@ -156,6 +159,7 @@ func (r *run) cancelRemoval() {
 	id := r.status(old).Node
 	r.members = without(r.members, old)
 	r.leaving = []*member{old}
+	r.note(history.Stops, old)
 	r.until("the removal is accepted", settleLimit, func() bool {
 		return r.call(successor, app.Order{Verb: app.Remove, Node: id}).Err == ""
 	})

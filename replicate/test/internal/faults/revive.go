@@ -25,7 +25,6 @@ func (r *run) revive() {
 			return
 		}
 		r.current.victims = lost
-		r.current.splits = true
 		rest := without(r.brokers(), lost...)
 		reunite := r.cutOff(lost[:1], lost)
 		r.wait(3 * time.Second)
@@ -41,9 +40,7 @@ func (r *run) revive() {
 		r.until(fmt.Sprint("the queue ", queue, " is stopped"), serveLimit, func() bool { return r.isStopped(rest[0], queue) })
 		r.armRevivalSteps(rest)
 		r.reviveAll(queue, rest)
-		if r.has(transient) {
-			r.transients.ledger.Revived(began, time.Now())
-		}
+		r.observer.note(nil, history.Event{Kind: history.Revived, Count: int(time.Since(began).Milliseconds()) + 1})
 
 		r.wait(lease - time.Since(cut))
 		reunite()
@@ -95,7 +92,7 @@ func (r *run) armRevivalSteps(nodes []*member) {
 // diedAtStep may add a power cut to such a death.
 func (r *run) diedAtStep(m *member) {
 	if r.has(powerCuts) && r.oneIn(2) {
-		r.observer.note(m.process, history.PowerFails, "")
+		r.note(history.PowerFails, m)
 		m.volume.CutPower()
 	}
 }

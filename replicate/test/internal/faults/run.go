@@ -3,7 +3,6 @@
 package faults
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
@@ -11,7 +10,6 @@ import (
 	"path/filepath"
 	"runtime/pprof"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -43,12 +41,12 @@ type run struct {
 
 	transients transients
 
-	thaw           func()        // nil unless a volume is frozen or sick, or a resource is short
-	firstClockStep time.Time     // zero if there was none
-	kindHandled    time.Time     // when the last job of an unknown kind got its handler
-	lastRepair     time.Time     // of a route; zero if there was none
-	skipped        time.Duration // by downtime and clock steps; see skippable
-	outcome        outcome
+	thaw        func() // nil unless a volume is frozen or sick, or a resource is short
+	rules       history.Rules
+	kindHandled time.Time     // when the last job of an unknown kind got its handler
+	lastRepair  time.Time     // of a route; zero if there was none
+	skipped     time.Duration // by downtime and clock steps; see skippable
+	outcome     outcome
 }
 
 // numbering has the last numbers that were given out.
@@ -58,15 +56,17 @@ func newRun(s spec, w world.World) *run {
 	setUp, _ := findSetUp(s.SetUp) // launch was given a known one
 	return &run{
 		spec: s, traits: setUp.traitsIn(s.Real), setUp: setUp, world: w,
-		observer: newObserver(filepath.Join(s.Dir, transcriptFile)), authority: newAuthority(), random: rand.New(rand.NewPCG(s.Seed, 0)),
+		observer: newObserver(s.Dir), authority: newAuthority(), random: rand.New(rand.NewPCG(s.Seed, 0)),
 		broken: defects{}, outcome: outcome{Faults: map[string]int{}, Figures: map[string]float64{}},
 	}
 }
 
-// perform returns only if the run has passed.
+// perform returns only if the run has come to its end. launch then judges its history.
 func (r *run) perform() {
 	began := time.Now()
 	r.sayf("%+v", r.spec)
+	r.rules = history.Rules{OnlyReports: true, RealTime: r.Real, Slack: r.slack()}
+	r.save(history.RulesFile, r.rules)
 	if r.Scenario != "" {
 		scenarios[r.Scenario](r)
 	} else {
@@ -77,8 +77,12 @@ func (r *run) perform() {
 		r.finish()
 	}
 	r.outcome.Took = time.Since(began)
-	text, err := json.Marshal(r.outcome)
-	must(err, os.WriteFile(filepath.Join(r.Dir, outcomeFile), text, 0o600))
+	r.save(outcomeFile, r.outcome)
+}
+
+func (r *run) save(file string, value any) {
+	text, err := json.Marshal(value)
+	must(err, os.WriteFile(filepath.Join(r.Dir, file), text, 0o600))
 }
 
 // begin starts the processes and their workloads.
@@ -91,6 +95,7 @@ func (r *run) startLoad() {
 	plan, err := json.Marshal(r.plan)
 	must(err)
 	r.sayf("plan: %s", plan)
+	r.saveRules()
 	r.startShuffled(r.members)
 	r.awaitSettled()
 	r.succeed(r.members[0], app.Order{Verb: app.Declare})
@@ -100,6 +105,21 @@ func (r *run) startLoad() {
 	})
 	r.heal()
 	r.outcome.SlowestHeal = 0
+}
+
+func (r *run) saveRules() {
+	r.rules.OnlyReports = r.mode.OtherData
+	r.rules.Queues = r.plan.Rules()
+	r.rules.Expected = nil
+	for kind, expected := range map[history.Kind]bool{
+		history.Confirmed: true, history.Delivers: true, history.Found: r.plan.Streams, history.Starts: r.plan.Timed,
+		history.Drained: r.plan.HasRounds(r.setUp.role, r.members[0].slot), history.Finishes: r.plan.Durable.Submitters > 0,
+	} {
+		if expected {
+			r.rules.Expected = append(r.rules.Expected, kind)
+		}
+	}
+	r.save(history.RulesFile, r.rules)
 }
 
 // inflictAll takes the kinds in shuffled rounds. Each fault has its own random numbers, so that the timing of one cannot change the next.
@@ -118,33 +138,26 @@ func (r *run) inflictAll() {
 		if i%len(kinds) == 0 {
 			order.Shuffle(len(kinds), func(a, b int) { kinds[a], kinds[b] = kinds[b], kinds[a] })
 		}
-		r.inflictUntilSpared(i, kinds[i%len(kinds)])
+		r.inflictNumber(i, kinds[i%len(kinds)])
 	}
 }
 
-// inflictUntilSpared runs the fault with a number from 0 on. On a busy computer a real process can lose its session without a fault, so
-// the fault is then repeated. A bug would show each time.
-func (r *run) inflictUntilSpared(number int, f fault) {
+// inflictNumber runs the fault with a number from 0 on.
+func (r *run) inflictNumber(number int, f fault) {
 	r.setMode(func(m *app.Mode) { m.Graphs += graphsPerFault })
-	for attempt := 1; ; attempt++ {
-		r.random = rand.New(rand.NewPCG(r.Seed, uint64(number+1)))
-		r.sayf("fault %d: %s", number+1, f.name)
-		complaint := r.inflict(f)
-		if complaint == "" {
-			break
-		}
-		r.notef("attempt %d of the fault %q: %s", attempt, f.name, complaint)
-		if r.has(virtual) || attempt == 3 {
-			r.failf("after the fault %q: %s", f.name, complaint)
-		}
-	}
+	r.random = rand.New(rand.NewPCG(r.Seed, uint64(number+1)))
+	r.sayf("fault %d: %s", number+1, f.name)
+	r.inflict(f)
 	r.outcome.Faults[f.name]++
 }
 
-// inflict runs one fault, and waits until all has healed. It returns what has happened to a process that should have been spared, if any.
-func (r *run) inflict(f fault) (complaint string) {
+// inflict runs one fault, and waits until all has healed.
+func (r *run) inflict(f fault) {
 	r.current = r.newEpisode(f)
-	r.current.absences = r.newAbsences()
+	if f.squeezes {
+		r.setMode(func(m *app.Mode) { m.Squeezes++ })
+		defer r.setMode(func(m *app.Mode) { m.Squeezes++ })
+	}
 	r.burst(r.members...)
 	r.wait(r.draw(12 * time.Millisecond))
 	f.run(r)
@@ -153,13 +166,10 @@ func (r *run) inflict(f fault) (complaint string) {
 	r.removeCanaries()
 	r.checkDataKept()
 	r.checkSameBroker()
-	if r.has(loops) && !r.current.absences.noted {
-		r.outcome.Figures["faults that excuse no failure"]++
-	}
-	return cmp.Or(r.checkLoops(), r.checkFates(), r.checkTransient())
+	r.checkReactions()
 }
 
-// finish stops the publishers, lets the consumers empty their queues, reads the others, and judges the history.
+// finish stops the publishers, lets the consumers empty their queues, and reads the others.
 func (r *run) finish() {
 	r.sayf("the faults are over")
 	r.setMode(func(m *app.Mode) {
@@ -175,48 +185,14 @@ func (r *run) finish() {
 	r.awaitDurableJobs()
 	r.awaitEmpty(judge)
 	r.settleTransient()
-	if complaint := r.checkLoops(); complaint != "" { // a message whose ack was lost may have waited in a prefetch buffer until now
-		r.failf("at the end: %s", complaint)
-	}
 	r.succeed(judge, app.Order{Verb: app.ReadKept})
 	r.stopAll()
-	rules := history.Rules{Queues: r.plan.Rules(), DurableDeliveries: r.has(cluster), FirstClockStep: r.firstClockStep}
-	rules.ClockStepped = !r.firstClockStep.IsZero()
-	rules.Leases = history.LeaseRules{Trust: trustPeriod, Slack: r.slack()}
-	result := history.Check(r.observer.events(), rules)
-	if len(result.Wrong) > 0 {
-		r.failf("%d things are wrong:\n%s", len(result.Wrong), strings.Join(samples(result.Wrong), "\n"))
-	}
-	r.outcome.Result = result
-	if result.Confirmed == 0 || r.plan.Streams && result.Found == 0 || r.plan.Timed && result.TimedRuns == 0 ||
-		r.plan.HasRounds(r.setUp.role, r.members[0].slot) && result.Rounds == 0 {
-		r.failf("a part of the checker had nothing to judge: %+v", result)
-	}
-	if jobs := result.Durable; r.plan.Durable.Submitters > 0 && jobs.Jobs == 0 || jobs.Jobs >= enoughJobs && !jobs.HasAllOutcomes() {
-		r.failf("the signals of durable jobs have not raced their timeouts: %+v", jobs)
-	}
-}
-
-// enoughJobs is the number of durable jobs among which no outcome can be missing by chance.
-const enoughJobs = 200
-
-// samples returns the first findings of each invariant, so that a frequent one hides no other. wrong is sorted.
-func samples(wrong []string) (some []string) {
-	const each = 4
-	counts := map[string]int{}
-	for _, finding := range wrong {
-		invariant, _, _ := strings.Cut(finding, " ")
-		counts[invariant]++
-		if counts[invariant] <= each {
-			some = append(some, finding)
-		}
-	}
-	return some
+	r.observer.note(nil, history.Event{Kind: history.Emptied})
 }
 
 // awaitDurableJobs waits until those have ended. The check of the history names any that have not.
 func (r *run) awaitDurableJobs() {
-	r.withinAfterSuspects(r.limit(settleLimit), func() bool {
+	r.withinBehindSuspects(r.limit(settleLimit), new(app.DurableQueue), func() bool {
 		if history.Unfinished(r.observer.events()) == 0 {
 			return true
 		}
@@ -232,7 +208,7 @@ func (r *run) awaitEmpty(judge *member) {
 		queues = append(queues, bourse.DelayQueueName(app.HoldingExchange))
 	}
 	for _, q := range r.survey(judge).Queues {
-		if r.plan.Consumed(q.Name) && q.Name != app.DeadLetters || q.Name == app.TimedQueue || app.IsSlowLoop(q.Name) {
+		if r.plan.Consumed(q.Name) && q.Name != app.DeadLetters || q.Name == app.TimedQueue || q.Name == app.SlowLoop {
 			queues = append(queues, q.Name)
 		}
 	}
@@ -264,13 +240,37 @@ func (r *run) notef(format string, args ...any) {
 	r.outcome.Notes = append(r.outcome.Notes, fmt.Sprintf(format, args...))
 }
 
-// failf ends the run. A hang is seldom easy to repeat, so the transcript gets the state and the stacks of all processes.
+// report adds a finding to the history.
+func (r *run) report(kind history.Kind, format string, args ...any) {
+	r.observer.note(nil, history.Event{Kind: kind, Text: fmt.Sprintf(format, args...)})
+}
+
+// latef reports that a service has come late, which fails a run only in virtual time.
+func (r *run) latef(format string, args ...any) { r.report(history.Late, format, args...) }
+
+// failf ends the run, because something has happened that never may.
 func (r *run) failf(format string, args ...any) {
-	fmt.Printf(format+"\n", args...)
+	r.report(history.Wrong, format, args...)
+	r.abort()
+}
+
+// hangf ends the run, because a wait has reached its limit.
+func (r *run) hangf(format string, args ...any) {
+	r.report(history.Hangs, format, args...)
+	r.abort()
+}
+
+// missf ends the run as inconclusive.
+func (r *run) missf(format string, args ...any) {
+	r.report(history.Missed, format, args...)
+	r.abort()
+}
+
+// abort ends the run. A hang is seldom easy to repeat, so the transcript gets the state and the stacks of all processes.
+func (r *run) abort() {
 	if r.thaw != nil { // or its process could not end
 		r.thaw()
 	}
-	r.observer.write("FAILURE: " + fmt.Sprintf(format, args...))
 	for _, m := range r.running() {
 		for _, verb := range []app.Verb{app.Report, app.Survey} {
 			select {
@@ -284,8 +284,9 @@ func (r *run) failf(format string, args ...any) {
 	for _, m := range r.running() {
 		if p, ok := m.process.Process.(*world.RealProcess); ok {
 			p.Quit()
+			r.ended(m)
 		}
 	}
 	_ = pprof.Lookup("goroutine").WriteTo(r.observer.transcript, 2) // the run has failed anyway
-	os.Exit(1)
+	os.Exit(abortStatus)
 }

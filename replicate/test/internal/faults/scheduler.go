@@ -70,7 +70,7 @@ func (r *run) schedule() {
 		began := time.Now()
 		s.awaitReady(evicted)
 		took := time.Since(began).Seconds() / float64(evicted)
-		r.outcome.Figures["slowest replacement, s"] = max(r.outcome.Figures["slowest replacement, s"], took)
+		r.outcome.noteMost("slowest replacement, s", took)
 		r.outcome.Faults["replacement"] += evicted
 		left -= evicted
 	}
@@ -136,10 +136,8 @@ func (s *scheduler) evict(limit int) int {
 }
 
 func (s *scheduler) terminate(p *pod) {
-	s.sayf("terminate %v", p)
 	p.stopping = time.Now()
-	p.down = true
-	p.process.Send(app.Order{Verb: app.Stop, Method: pick(s.run, app.Shutdown, app.ServersFirst)})
+	s.sendStop(p.member, pick(s.run, app.Shutdown, app.ServersFirst))
 }
 
 // gone notes that the process of a pod has ended, and whether its address can be used again.

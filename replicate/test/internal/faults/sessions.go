@@ -15,8 +15,6 @@ import (
 )
 
 const (
-	// trustPeriod is how long a client without a server keeps its handlers running, at most.
-	trustPeriod = lease * 3 / 4
 	// requeueLimit is how soon the jobs of a lost client must run elsewhere. A server checks the lease twice.
 	requeueLimit = lease * 5 / 4
 	// maxRenewals is how many restarts or elections start the lease of a lost client anew.
@@ -39,22 +37,6 @@ func (r *run) clients() []*member { return without(r.members, r.brokers()...) }
 
 func (r *run) workers() []*member {
 	return filter(r.members, func(m *member) bool { return m.slot != app.NoSlot })
-}
-
-// bounceOne is bounce for a fault that the set-up tolerates. If the victim has a server, the sessions there outlive it.
-func (r *run) bounceOne(end func(...*member), victim *member, its fate) {
-	r.strikes(victim, its)
-	dependants := filter(r.members, func(m *member) bool { return m != victim && r.current.fates[m] == "" })
-	outage := r.bounce(end, victim)
-	for _, m := range dependants {
-		switch {
-		case r.current.outlasted:
-		case r.has(cluster) || r.setUp.role == app.Shared || outage < longestOutage:
-			r.current.fates[m] = survives
-		case outage > lease || its == noFailure:
-			r.current.fates[m] = its
-		}
-	}
 }
 
 // runningJobs returns the timed jobs that some members hold.
@@ -80,18 +62,10 @@ func (r *run) awaitBusy(members []*member) (busy *member) {
 // deploy replaces the only server within half a lease, or each node in turn, or the owner of a shared directory. No other process may lose
 // a job.
 func (r *run) deploy() {
+	end := r.killAndCutPower
 	if !r.oneIn(3) || !r.has(powerCuts) || r.setUp.role == app.Shared {
-		r.deployBy(pick(r, r.stop, r.kill))
-		return
+		end = pick(r, r.stop, r.kill)
 	}
-	r.deployBy(func(victims ...*member) {
-		r.current.undoable = time.Now()
-		r.awaitService(r.members, time.Now()) // these fsyncs cover all earlier deliveries
-		r.killAndCutPower(victims...)
-	})
-}
-
-func (r *run) deployBy(end func(...*member)) {
 	victims := r.some(len(r.brokers()), r.brokers())
 	if r.setUp.role == app.Shared {
 		victims = []*member{r.owner()}
@@ -99,12 +73,8 @@ func (r *run) deployBy(end func(...*member)) {
 	victims = victims[:min(3, len(victims))]
 	spared := without(r.members, victims...)
 	r.current.victims = victims
-	r.current.splits = true
 	if r.has(cluster) {
 		spared = r.clients() // only they are sure to get timed jobs
-	}
-	for _, m := range spared {
-		r.current.fates[m] = survives
 	}
 	outage := longestOutage
 	if r.has(real) { // a process takes seconds to start on a busy computer
@@ -112,32 +82,18 @@ func (r *run) deployBy(end func(...*member)) {
 	}
 	r.awaitBusy(spared)
 	for _, m := range victims {
-		r.untilEach([]*member{m}, "it is safe to stop", settleLimit, func(s *app.Status) bool { return s.Ready && s.SafeToStop })
+		r.awaitSafeToStop(m)
 		r.burst(r.members...)
 		end(m)
 		r.last(pick(r, r.draw(outage), outage))
-		r.start(m)
-		r.untilEach([]*member{m}, "it is ready", serveLimit, func(s *app.Status) bool { return s.Ready })
+		r.startUntilReady(m)
 	}
-}
-
-// deploys is a scenario with Size deploys, which are graceful and kill -9 in turn.
-func (r *run) deploys() {
-	r.drawPlan()
-	r.begin()
-	for i := range r.Size {
-		end := []func(...*member){r.stop, r.kill}[i%2]
-		r.inflictUntilSpared(i, fault{name: "deploy", alone: true, run: func(r *run) { r.deployBy(end) }})
-	}
-	r.finish()
 }
 
 // loseClient kills a busy client, cuts it off or suspends it, and may restart the servers meanwhile. Its handlers must end in time, and its
 // jobs must start elsewhere.
 func (r *run) loseClient() {
-	m := r.awaitBusy(r.clients())
-	r.strikes(m, "")
-	r.current.splits = true
+	m := r.strike(r.awaitBusy(r.clients()))
 	var restore func()
 	way := r.random.IntN(3)
 	suspended := way == 0 && r.has(real)
@@ -158,50 +114,24 @@ func (r *run) loseClient() {
 		started := time.Now()
 		leaseBegan = func() time.Time { return r.lastRenewal(started) }
 	}
-	r.wait(time.Until(lost.Add(trustPeriod + r.slack())))
+	r.wait(time.Until(lost.Add(history.TrustPeriod + r.slack())))
 	if running := r.runningJobs(m); len(running) > 0 && !suspended {
-		r.failf("I34 %v still runs %s, %v after it was cut off", m, running[0].Start.Name, time.Since(lost))
+		r.latef("I34 %v still runs %s, %v after it was cut off", m, running[0].Start.Name, time.Since(lost))
 	}
 	for _, job := range jobs {
 		startedElsewhere := func(h history.Hold) bool {
 			return h.Start.Name == job && h.Start.At.After(lost) && h.Start.Member != m.args.Member
 		}
 		for !slices.ContainsFunc(history.Holdings(r.observer.events()), startedElsewhere) {
-			if time.Since(leaseBegan()) > r.limit(requeueLimit) && !r.suspectBlocksJobs(m) {
-				r.failf("I35 the job %s of %v has not come back, %v after its lease began", job, m, time.Since(leaseBegan()))
+			over := time.Since(leaseBegan()) - r.limit(requeueLimit)
+			if over > 0 && over > history.SuspectsDelay(r.observer.events(), r.rules, app.TimedQueue) {
+				r.hangf("I35 the job %s of %v has not come back, %v after its lease began", job, m, time.Since(leaseBegan()))
 			}
 			r.wait(pollInterval)
 		}
 	}
+	r.outcome.noteMost("slowest return of a lost client's job, s", time.Since(leaseBegan()).Seconds())
 	restore()
-}
-
-// suspectBlocksJobs reports whether a timed or long job that is suspected of crashes has the process of a surviving member to itself. The
-// next suspect waits meanwhile, and so do the jobs behind it.
-func (r *run) suspectBlocksJobs(lost *member) bool {
-	events := r.observer.events()
-	jobs := history.Holdings(events)
-	for _, e := range events {
-		if e.Kind == history.Holds {
-			jobs = append(jobs, history.Hold{Start: e})
-		}
-	}
-	return slices.ContainsFunc(jobs, func(h history.Hold) bool {
-		alone := timeAlone(h.Start.Failures) // these jobs fail only by crashes
-		if alone == 0 || h.Start.Member == lost.args.Member {
-			return false
-		}
-		if !h.Runs() {
-			alone = min(alone, h.End.At.Sub(h.Start.At))
-		}
-		return time.Since(h.Start.At) <= alone+r.slack()
-	})
-}
-
-// timeAlone returns how long a job of a queue without a backoff may keep a suspect waiting, according to Queue.MaxCrashes.
-func timeAlone(crashes int) time.Duration {
-	times := []time.Duration{0, 0, 100 * time.Millisecond, time.Second, 10 * time.Second}
-	return times[min(crashes, len(times)-1)]
 }
 
 // jobsAt returns the timed jobs that a member was running at a moment.
@@ -220,9 +150,9 @@ func (r *run) jobsAt(m *member, at time.Time) (jobs []string) {
 // first elections of a queue's leader do that too.
 func (r *run) lastRenewal(ready time.Time) time.Time {
 	last, renewals := ready, 0
-	group := fmt.Sprint(r.queueStats(app.TimedQueue).Shard, "/")
+	group := int(r.queueStats(app.TimedQueue).Shard)
 	for _, e := range r.observer.events()[r.current.events:] {
-		if e.Kind == history.Leads && strings.HasPrefix(e.Name, group) && e.At.After(last) && renewals < maxRenewals {
+		if e.Kind == history.Leads && e.Group == group && e.At.After(last) && renewals < maxRenewals {
 			last = e.At
 			renewals++
 		}
@@ -232,7 +162,6 @@ func (r *run) lastRenewal(ready time.Time) time.Time {
 
 // restartBrokersBeside returns when all members but a lost client are ready again.
 func (r *run) restartBrokersBeside(lost *member) {
-	clear(r.current.fates)
 	r.wait(r.draw(lease / 2))
 	pick(r, r.kill, r.stop)(r.brokers()...)
 	r.startShuffled(r.brokers())
@@ -241,15 +170,12 @@ func (r *run) restartBrokersBeside(lost *member) {
 
 // slowLink sends a client a job whose transfer takes longer than a lease.
 func (r *run) slowLink() {
-	r.allFare(survives)
 	r.succeed(r.anyClient(), app.Order{Verb: app.ReceiveSlowly})
 }
 
 // expireTokens denies the clients new tokens until their sessions have ended.
 func (r *run) expireTokens() {
-	for _, m := range r.clients() {
-		r.current.fates[m] = noFailure
-	}
+	defer r.hinder(r.clients()...)()
 	r.setMode(func(m *app.Mode) { m.NoTokens = true })
 	for _, m := range r.clients() {
 		cancelled := func() bool { return !r.observer.job(m.process).runs() }
@@ -266,7 +192,6 @@ func (r *run) declareAndDelete() {
 			return s.Ready && strings.Contains(s.WaitingFor, app.Fleeting) == waiting
 		})
 	}
-	r.allFare(survives)
 	awaitWorkers(true)
 	r.succeed(r.anyMember(), app.Order{Verb: app.SetFleeting, Count: 1})
 	r.disturb()
@@ -319,27 +244,4 @@ func (r *run) checkSameBroker() {
 			r.failf("%v has not recognized its broker: %s", m, change)
 		}
 	}
-}
-
-// checkTimedJobs returns what has happened in the episode to a timed job of a member that was to be spared, or "".
-func (r *run) checkTimedJobs() string {
-	e := &r.current
-	spared := map[string]history.Hold{} // by job
-	for _, h := range history.Holdings(r.observer.events()) {
-		if first, ok := spared[h.Start.Name]; ok {
-			return fmt.Sprintf("I36 a job of a member that was spared has run twice: %v, and %v", first.Start, h.Start)
-		}
-		survivor := slices.ContainsFunc(r.members, func(m *member) bool {
-			return m.process.args.Process == h.Start.Process && e.fates[m] == survives
-		})
-		undoable := !e.undoable.IsZero() && !r.has(cluster) && !h.Start.At.Before(e.undoable)
-		if !survivor || undoable || !h.Runs() && !h.End.At.After(e.began) {
-			continue
-		}
-		if h.End.Kind == history.Loses {
-			return fmt.Sprint("I36 a handler of a member that was spared is cancelled: ", h.End)
-		}
-		spared[h.Start.Name] = h
-	}
-	return ""
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 )
 
 // traits are what a run has, and what a fault or a set-up needs.
@@ -37,20 +38,17 @@ const (
 	balanced                     // its clients go through a TCP balancer
 	expiring                     // their tokens expire
 	users                        // it has the queues for the faults of users' own code
-	loops                        // its brokers run plain Subscribe loops
+	loops                        // its processes run plain Subscribe loops
 	flowless                     // it runs no flows, whose journal needs file descriptors
 	transient                    // it has broadcasts, replies and transient messages
 )
 
 func (t traits) has(needs traits) bool { return t&needs == needs }
 
-// canLoop reports whether brokers have workloads of their own. The loops of clients do not depend on that.
-func (t traits) canLoop() bool { return t.has(cluster) || !t.has(sessions) }
-
 type setUp struct {
 	name             string
 	needs, traits    traits
-	role             app.Role // of the brokers
+	role             history.Role // of the brokers
 	brokers, clients int
 }
 
@@ -96,7 +94,7 @@ const (
 	joinName = "app" + domain
 
 	// The shipped timers.
-	lease        = 10 * time.Second
+	lease        = history.Lease
 	replaceAfter = 10 * time.Minute
 
 	lowestMemoryLimit = 8 << 20
@@ -177,12 +175,9 @@ func (r *run) drawPlan() {
 
 // planLoops adds the plain Subscribe loops if the spec allows them.
 func (r *run) planLoops() {
-	if r.Loops && r.traits.canLoop() {
+	if r.Loops {
 		r.plan.Loops = r.drawLoops()
 		r.traits |= loops
-	}
-	if r.Loops && r.has(clients) {
-		r.plan.Loops.Client = clientLoop
 	}
 }
 

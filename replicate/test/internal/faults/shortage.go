@@ -25,8 +25,7 @@ func (r *run) deprive(of world.Resource) {
 		r.current.stats = r.survey(r.brokers()[0])
 		victims := r.brokers()
 		if r.oneIn(2) {
-			victims = []*member{r.anyBroker()}
-			r.strikes(victims[0], "")
+			victims = []*member{r.strike(r.anyBroker())}
 		}
 		release := r.hinder(victims...)
 		// A single process cannot read a segment that is closed, as after a restart, or because its upload has tried to open another.

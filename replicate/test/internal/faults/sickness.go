@@ -50,7 +50,7 @@ func (r *run) withSickNode(prefer func(hosts []*member) []*member, f func(*ward)
 		if len(preferred) > 0 {
 			victim = pick(r, preferred...)
 		}
-		r.current.victims = []*member{victim}
+		r.strike(victim)
 		f(&ward{run: r, victim: victim, node: r.current.statuses[victim].Node, healthy: without(r.brokers(), victim)})
 		r.succeed(without(r.brokers(), victim)[0], app.Order{Verb: app.SetFragile})
 	})
@@ -106,9 +106,9 @@ func (w *ward) awaitRecovery(kind string) {
 	w.awaitNamed(kind, w.node)
 	var took time.Duration
 	if !w.within(w.limit(recoveryLimit)-time.Since(w.began), func() bool { took = w.slowestConfirm(); return took <= 2*w.usual }) {
-		w.failf("I41: a confirm through a healthy node takes %v, and took %v before", took, w.usual)
+		w.hangf("I41: a confirm through a healthy node takes %v, and took %v before", took, w.usual)
 	}
-	w.outcome.Figures["slowest recovery, s"] = max(w.outcome.Figures["slowest recovery, s"], time.Since(w.began).Seconds())
+	w.outcome.noteMost("slowest recovery, s", time.Since(w.began).Seconds())
 }
 
 func (w *ward) awaitNamed(kind string, node uint64) {
@@ -162,11 +162,13 @@ func (w *ward) isMember() bool {
 
 // sicken gives the victim's disk a sickness, until the result is called or the process ends.
 func (w *ward) sicken(s world.Sickness) (cure func()) {
+	release := w.hinder(w.victim)
 	w.thaw = w.world.Sicken(w.victim.process.Process, s)
 	return func() {
 		w.sayf("the disk of %v works again", w.victim)
 		w.thaw()
 		w.thaw = nil
+		release()
 	}
 }
 
@@ -180,7 +182,6 @@ func (r *run) slowFsyncs() {
 			sickness = world.Sickness{Fsync: 150 * time.Millisecond}
 		}
 		resume := r.holdReplicas()
-		r.strikes(w.victim, "")
 		w.fallSick(fmt.Sprintf("slow fsyncs: %+v", sickness))
 		cure := w.sicken(sickness)
 		w.awaitRecovery("disk_slow")
@@ -195,9 +196,7 @@ func (r *run) slowFsyncs() {
 
 func (r *run) hungDisk() {
 	r.withSickNode(r.mostlyTheLeader, func(w *ward) {
-		r.strikes(w.victim, "")
 		w.fallSick("a disk that hangs")
-		defer r.hinder(w.victim)()
 		cure := w.sicken(world.Sickness{Fsync: world.Never})
 		w.awaitRecovery("disk_hung")
 		if s := r.status(w.victim); s.Live || s.Ready {
@@ -211,9 +210,7 @@ func (r *run) hungDisk() {
 			cure()
 			return
 		}
-		r.sayf("terminate %v", w.victim)
-		w.victim.down = true
-		w.victim.process.Send(app.Order{Verb: app.Stop, Method: pick(r, app.Close, app.Shutdown, app.ServersFirst)})
+		r.sendStop(w.victim, pick(r, app.Close, app.Shutdown, app.ServersFirst))
 		r.until(fmt.Sprintf("I41: %v has ended", w.victim), shutdownLimit, func() bool { return !w.victim.alive() })
 		r.ended(w.victim)
 		cure()
@@ -292,7 +289,7 @@ func (w *ward) workOnFlipped(flipped []byte) {
 	w.victim.args.Config.KeepDamaged = false
 	w.fallSick("a flipped bit")
 	if world.ReplaceInLog(w.victim.volume, []byte(app.FragileMark), flipped) == 0 {
-		w.failf("the log of %v has no job of the queue %s", w.victim, app.Fragile)
+		w.missf("the log of %v has no job of the queue %s", w.victim, app.Fragile)
 	}
 	w.workAtVictim()
 }
@@ -309,7 +306,6 @@ func (r *run) wrongClocks() {
 		wrong := append(r.some(r.random.IntN((len(r.brokers())-1)/2), w.healthy), w.victim)
 		w.healthy = without(w.healthy, wrong...)
 		r.succeed(w.healthy[0], app.Order{Verb: app.FillFragile, Duration: 7 * time.Hour})
-		r.allFare(survives)
 		w.fallSick(fmt.Sprintf("a clock that is wrong by %v, with %v", by, wrong))
 		w.setClocks(wrong, by)
 		r.wait(2 * lease)
@@ -320,7 +316,6 @@ func (r *run) wrongClocks() {
 		}
 		w.lastAndStay()
 		for range restarts {
-			clear(r.current.fates)
 			r.kill(r.brokers()...)
 			r.wait(r.draw(2 * lease))
 			r.startShuffled(r.brokers())

@@ -20,7 +20,7 @@ type fault struct {
 	alone    bool // no trouble comes on top
 	destroys bool // its victims may lose their data
 	refuses  bool // calls of clients may fail
-	splits   bool // connections between members that are spared may break
+	squeezes bool // it takes disk space or memory
 }
 
 var faults = []fault{
@@ -46,7 +46,7 @@ var faults = []fault{
 	{name: "clock", run: (*run).stepClock},
 	{name: "poison", run: (*run).poison, alone: true},
 	{name: "open batch", needs: virtual | flows, run: (*run).holdBatchOpen},
-	{name: "stuck batch", needs: lowMemory | flows, run: (*run).stickBatch},
+	{name: "stuck batch", needs: lowMemory | flows, run: (*run).stickBatch, squeezes: true},
 	{name: "wide fan-out", run: (*run).fanOutWidely, alone: true},
 
 	{name: "killing job", needs: users, run: (*run).killingJob, alone: true},
@@ -86,12 +86,12 @@ var faults = []fault{
 	{name: "flipped bit", needs: cluster, run: (*run).flipBit, alone: true},
 	{name: "slow fsyncs", needs: cluster, run: (*run).slowFsyncs, alone: true},
 	{name: "hung disk", needs: cluster, run: (*run).hungDisk, alone: true},
-	{name: "full disk", needs: cluster, run: (*run).fillOneDisk, refuses: true},
-	{name: "all disks full", run: (*run).fillAllDisks, refuses: true},
-	{name: "backlog", run: (*run).fillDisksWithBacklog, refuses: true},
-	{name: "no descriptors", needs: loops | flowless, run: (*run).takeDescriptors, alone: true, refuses: true, splits: true},
-	{name: "no inodes", needs: loops, run: (*run).takeInodes, alone: true, refuses: true},
-	{name: "memory limit", needs: lowMemory, run: (*run).fillMemory},
+	{name: "full disk", needs: cluster, run: (*run).fillOneDisk, refuses: true, squeezes: true},
+	{name: "all disks full", run: (*run).fillAllDisks, refuses: true, squeezes: true},
+	{name: "backlog", run: (*run).fillDisksWithBacklog, refuses: true, squeezes: true},
+	{name: "no descriptors", needs: loops | flowless, run: (*run).takeDescriptors, alone: true, refuses: true},
+	{name: "no inodes", needs: loops, run: (*run).takeInodes, alone: true, refuses: true, squeezes: true},
+	{name: "memory limit", needs: lowMemory, run: (*run).fillMemory, squeezes: true},
 	{name: "compact", run: (*run).compact},
 
 	{name: "wiped", needs: cluster, run: (*run).wipe, destroys: true},
@@ -146,7 +146,6 @@ func (r *run) disturb() {
 	}
 	r.wait(r.draw(2 * time.Second >> r.random.IntN(5)))
 	r.sayf("trouble: %s", trouble)
-	clear(e.fates)
 	victims := []*member{pick(r, r.running()...)}
 	switch {
 	case trouble == cutAny && r.has(network):
@@ -206,8 +205,12 @@ func (r *run) mayOutlast(d time.Duration) {
 	if d >= r.replaceAfter() && r.has(joined) && len(r.running()) > 0 {
 		r.current.outlasted = true
 		r.outcome.Outlasting++
-		clear(r.current.fates)
 	}
+}
+
+// voterNodes returns the voters of the metadata group before the episode.
+func (r *run) voterNodes() []*member {
+	return r.nodes(r.current.statuses[r.brokers()[0]].Inside.Groups[0].Voters...)
 }
 
 // anyMember returns a broker or a client.

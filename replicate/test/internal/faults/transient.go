@@ -13,13 +13,11 @@ package faults
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 	"math/rand/v2"
-	"slices"
-	"strings"
 	"time"
 
+	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 )
@@ -34,12 +32,10 @@ const (
 )
 
 const (
-	// fastConfirmLimit is how long a transient publish may take on a node that has the option and its lease.
-	fastConfirmLimit = time.Second
 	// electionTime is how long the queues that an absent node has led may be without a leader.
 	electionTime = 2500 * time.Millisecond
 	// durableLimit is how soon after that durable work must have gone on. The lease of the absent node has not ended by then.
-	durableLimit = leastLease - electionTime
+	durableLimit = lease*7/10 - electionTime
 )
 
 // transients follows that traffic through a run.
@@ -60,10 +56,11 @@ func (r *run) drawTransient() {
 	if t.share == "" {
 		t.share = []share{allNodes, allNodes, allNodes, allNodes, allNodes, someNodes, someNodes, noNodes}[t.random.IntN(8)]
 	}
-	t.ledger = history.NewLedger(app.Archive, app.Notices)
+	t.ledger = history.NewLedger()
 	r.sayf("nodes with FastTransient: %s", t.share)
 	r.transients = t
 	r.plan.Transient = true
+	r.plan.AllFast = t.share == allNodes
 	// The AMQP server holds a mutex while it declares a queue, and waiting for a mutex would stop the clock of a bubble.
 	r.plan.AMQPInbox = r.has(real)
 	r.traits |= transient
@@ -92,91 +89,26 @@ func (r *run) settleTransient() {
 		return
 	}
 	ledger, since := r.transients.ledger, time.Now()
-	var wrong, owed []string
-	r.withinAfterSuspects(r.limit(serveLimit), func() bool {
+	var deaf []*member
+	r.within(r.limit(serveLimit), func() bool {
 		r.updateLedger(r.brokers())
-		wrong, owed = ledger.Settle(since)
-		for _, m := range r.workers() {
-			if n := ledger.Listening(m.process.args.Process); n != r.plan.Inboxes(m.slot) {
-				owed = append(owed, fmt.Sprintf("I21 %v reads %d exclusive queues, and not %d", m, n, r.plan.Inboxes(m.slot)))
-			}
-		}
-		return len(wrong) > 0 || len(owed) == 0
+		deaf = filter(r.workers(), func(m *member) bool { return ledger.Listening(m.process.args.Process) != r.plan.Inboxes(m.slot) })
+		return len(ledger.Settle(since)) == 0 && len(deaf) == 0
 	})
-	if len(wrong) == 0 {
-		wrong = owed
+	// A real process may have got a confirm just before, of which the director has not heard.
+	r.observer.note(nil, history.Event{Kind: history.Settled, Count: int((time.Since(since) + r.slack()).Milliseconds())})
+	if len(deaf) > 0 || len(ledger.Settle(since)) > 0 {
+		r.hangf("I21: transient traffic is owed, or %v do not read their exclusive queues", deaf)
 	}
-	if len(wrong) > 0 {
-		r.failf("%d things are wrong with transient traffic:\n%s", len(wrong), strings.Join(samples(wrong), "\n"))
-	}
-	r.outcome.Figures["transient traffic: arrivals"] = float64(ledger.Settled)
-	r.outcome.Figures["transient traffic: excused losses"] = float64(ledger.Lost)
-	r.outcome.Figures["transient traffic: ended queues"] = float64(ledger.Ends)
-}
-
-// checkTransient returns what has happened in the episode to the transient traffic of a spared member and should not have, or "".
-func (r *run) checkTransient() string {
-	if !r.has(transient) {
-		return ""
-	}
-	e := &r.current
-	events := r.observer.events()[e.events:]
-	// The queue of a client also depends on its connection, and on a node that the history does not name.
-	allWell := e.ends == 0 && !e.splits && every(r.members, func(m *member) bool { return e.fates[m] == survives })
-	for _, m := range filter(r.members, func(m *member) bool { return e.fates[m] == survives }) {
-		own := filter(events, func(event history.Event) bool { return event.Member == m.args.Member })
-		// A balancer leads the next connection to another node, and an exclusive queue does not move with its client.
-		moves := r.has(balanced) && slices.Contains(e.victims, m)
-		for _, event := range own {
-			byNode := m.args.Role == app.Node && !strings.HasPrefix(event.Queue, app.AMQPInbox)
-			if event.Kind == history.Deaf && (byNode || allWell && !moves) {
-				return fmt.Sprint("I55 an exclusive queue has ended, although its owner was spared: ", event)
-			}
-		}
-		suspended := slices.ContainsFunc(own, func(event history.Event) bool { return event.Kind == history.Suspends })
-		if m.args.Role == app.Node && !suspended {
-			if complaint := r.checkFastConfirms(own); complaint != "" {
-				return complaint
-			}
-		}
-	}
-	return ""
-}
-
-// checkFastConfirms judges the events of a node that has kept its lease.
-func (r *run) checkFastConfirms(events []history.Event) string {
-	limit := fastConfirmLimit
-	if r.has(real) { // a publisher that waits for the lease of an owner still shows
-		limit = lease / 2
-	}
-	began := map[string]time.Time{}
-	for _, e := range events {
-		at, judged := began[e.Name]
-		switch {
-		case e.Kind == history.Sends && history.Promise(e.Text) == history.Fast:
-			// The broadcast queue of a node without the option is replicated and has a limit, so its messages are stored durably.
-			if e.Queue != app.Broadcast || r.transients.share == allNodes {
-				began[e.Name] = e.At
-			}
-		case judged && e.Kind == history.NotSent:
-			return fmt.Sprint("I56 a transient publish has failed on a node with its lease: ", e)
-		case judged && e.Kind == history.Sent && e.At.Sub(at) > limit:
-			return fmt.Sprintf("I56 a transient publish has taken %v on a node with its lease: %v", e.At.Sub(at), e)
-		case judged && e.Kind == history.Sent:
-			r.outcome.Figures["transient traffic: timed confirms"]++
-		}
-	}
-	return ""
 }
 
 // loseOwner kills a node, cuts it off or suspends it, for less or more than its lease. Another node may broadcast more meanwhile than the
 // lowest memory limit holds. Durable work must go on.
 func (r *run) loseOwner() {
 	r.withoutChurn(func() {
-		m := r.anyBroker()
+		r.awaitNoAbandonedInboxes()
+		m := r.strike(r.anyBroker())
 		others := without(r.brokers(), m)
-		r.strikes(m, "")
-		r.current.splits = true
 		began := time.Now()
 		restore := r.takeAway(m)
 		flooded := make(<-chan app.Reply)
@@ -193,6 +125,18 @@ func (r *run) loseOwner() {
 		r.last(max(0, cmp.Or(r.Duration, pick(r, 0, 0, lease/2, 3*lease/2))-time.Since(began)))
 		restore()
 		r.until("the flood is over", settleLimit, func() bool { return !floods || len(flooded) > 0 })
+	})
+}
+
+// awaitNoAbandonedInboxes waits for the end of the sessions that clients have left in earlier faults. A flood would fill their exclusive
+// queues, and with them the memory of a healthy node.
+func (r *run) awaitNoAbandonedInboxes() {
+	r.until("each exclusive queue has a reader", settleLimit, func() bool {
+		inboxes := len(filter(r.survey(r.brokers()[0]).Queues, func(q bourse.QueueStats) bool { return app.IsInbox(q.Name) }))
+		for _, m := range r.workers() {
+			inboxes -= r.plan.Inboxes(m.slot)
+		}
+		return inboxes <= 0
 	})
 }
 

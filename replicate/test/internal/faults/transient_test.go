@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 )
 
 // Goal: with Config.FastTransient no more is lost than the manual says, and an absent owner harms nobody else. Method: the workloads of
@@ -17,7 +19,7 @@ func transientIn(setUp string, seed uint64, fast share, kinds ...string) spec {
 
 // bridged returns a run with one broken link, which a relay replaces.
 func bridged(seed uint64) spec {
-	s := watched("fixed", seed, "broken links", oneLink, silent)
+	s := watched("fixed", seed, "broken links", oneLink, history.Silent)
 	s.Transient = true
 	s.Fast = allNodes
 	return s
@@ -33,9 +35,9 @@ func TestTransientTraffic(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s.Real = *processes
-			figures := mustPass(t, s).Figures
-			require.Positive(t, figures["transient traffic: arrivals"])
-			require.Positive(t, figures["transient traffic: timed confirms"])
+			o := mustPass(t, s)
+			require.Positive(t, o.Arrivals)
+			require.Positive(t, o.TimedConfirms)
 		})
 	}
 }

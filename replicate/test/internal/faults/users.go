@@ -252,7 +252,6 @@ func (r *run) brokenWorker() {
 
 // healthyJobs is no fault: sound jobs, and a retry among them, must cause no problem.
 func (r *run) healthyJobs() {
-	r.allFare(survives)
 	r.userFault(0, func() {
 		for end := time.Now().Add(3 * time.Minute); time.Now().Before(end); r.wait(20 * time.Second) {
 			r.enqueueUserJobs(app.UserJobs, app.FlakyJob, soundJobs)
@@ -261,60 +260,11 @@ func (r *run) healthyJobs() {
 	})
 }
 
-// suspectsLimit covers the waits of a message that four crashes in a row have hit.
-const suspectsLimit = 2 * time.Hour
-
-// withinAfterSuspects is within, but its time begins again for as long as messages wait because they are suspected of crashes. Any message
-// of a queue with a backoff becomes a suspect if faults end its consumer twice.
-func (r *run) withinAfterSuspects(limit time.Duration, ok func() bool) bool {
-	return r.withinWhile(limit, hasWaitingSuspects, ok)
-}
-
-// withinWhile is within, but its time begins again for as long as the statistics give an excuse, up to suspectsLimit.
-func (r *run) withinWhile(limit time.Duration, excuse func(*bourse.Stats) bool, ok func() bool) bool {
-	began := time.Now()
-	end, looked := began.Add(limit), began
-	met := false // ok is not asked again, since a queue that was empty may have a new message
-	r.within(suspectsLimit, func() bool {
-		if time.Since(looked) >= limit/6 {
-			looked = time.Now()
-			if up := filter(r.brokers(), func(m *member) bool { return !m.down }); len(up) > 0 && excuse(r.survey(up[0])) {
-				end = looked.Add(limit + limit/6)
-			}
-		}
-		met = ok()
-		return met || time.Now().After(end)
-	})
-	return met
-}
-
-func hasWaitingSuspects(stats *bourse.Stats) bool {
-	return slices.ContainsFunc(stats.JobProblems, func(p bourse.JobProblem) bool {
-		waits := func(q bourse.QueueStats) bool { return q.Name == p.Queue && q.Delayed > 0 }
-		return p.Reason == "crash_suspect" && slices.ContainsFunc(stats.Queues, waits)
-	})
-}
-
-// mayBlockOnGroups reports whether the publishers of a queue wait while their message group is full.
-func (r *run) mayBlockOnGroups(queue string) bool {
-	return slices.ContainsFunc(r.plan.Queues, func(q app.Queue) bool {
-		return q.Name == queue && q.GroupMaxMessages > 0 && q.Overflow == bourse.Block
-	})
-}
-
-// suspectsFillGroup reports whether a queue has a suspect, and a full message group that waits behind a delayed message.
-func suspectsFillGroup(stats *bourse.Stats, queue string) bool {
-	suspected := func(p bourse.JobProblem) bool { return p.Reason == "crash_suspect" && p.Queue == queue }
-	waits := func(g bourse.GroupStats) bool { return g.Backlog >= groupMaxMessages && g.Delayed > 0 }
-	full := func(q bourse.QueueStats) bool { return q.Name == queue && slices.ContainsFunc(q.LargestGroups, waits) }
-	return slices.ContainsFunc(stats.JobProblems, suspected) && slices.ContainsFunc(stats.Queues, full)
-}
-
 func (r *run) awaitCount(m *member, queue string, want int) {
-	if !r.withinAfterSuspects(r.limit(settleLimit), func() bool {
+	if !r.withinBehindSuspects(r.limit(settleLimit), &queue, func() bool {
 		reply := r.call(m, app.Order{Verb: app.CountLeft, Queue: queue})
 		return reply.Err == "" && reply.Count == want
 	}) {
-		r.failf("not within %v: the queue %s has %d messages", r.limit(settleLimit), queue, want)
+		r.hangf("not within %v: the queue %s has %d messages", r.limit(settleLimit), queue, want)
 	}
 }

@@ -2,15 +2,13 @@
 
 package faults
 
-// What must hold while the network between the nodes is broken, and just after its repair. duties.go has the exceptions.
+// What must hold while the network between the nodes is broken, and just after its repair.
 //
 // In a fault of 15 s or more, each node publishes canaries: to a queue that only it consumes, to one that all consume, to one with
-// SingleActiveConsumer, and to one whose messages become dead letters. A schedule adds more. The harness works out from the broken routes
-// which nodes reach each other, directly or through one relay.
+// SingleActiveConsumer, and to one whose messages become dead letters. A schedule adds more.
 //
-//   - From 15 s after the break: the nodes are ready, and each canary is confirmed and consumed within 5 s.
-//   - If all nodes reach each other: no handler on a node is cancelled and no job fails, also in a shorter fault. Unless a client is cut
-//     off, all workloads go on.
+//   - A node that has been entitled to service for 15 s is ready, and each of its canaries is confirmed and consumed within 5 s.
+//   - If relays can hide the fault from all members, all workloads go on.
 //   - Before the repair: a node that needs a relay for a silent or refused link lists broken_link, with both ends and a possible relay. No
 //     problem names a link that works.
 //   - 5 s after the repair: all nodes are ready, and all canaries have come.
@@ -42,7 +40,6 @@ type watch struct {
 	*run
 	duration        time.Duration
 	began, repaired time.Time // zero until then
-	duties          *duties   // nil without canaries
 
 	read        int                // the events so far
 	canaries    map[string]*canary // by name: those that are not judged yet
@@ -54,7 +51,6 @@ type watch struct {
 // canary is what has become of one.
 type canary struct {
 	publisher             *member // nil until the event of its publish is read
-	queue                 string
 	sent, confirmed, came time.Time
 }
 
@@ -77,7 +73,6 @@ func (r *run) newWatch(d time.Duration) *watch {
 		})
 	})
 	maps.DeleteFunc(w.canaries, func(_ string, c *canary) bool { return c.done() })
-	w.duties = r.newDuties()
 	r.burst(r.members...)
 	r.wait(r.draw(12 * time.Millisecond))
 	return w
@@ -89,13 +84,12 @@ func (c *canary) done() bool { return !c.confirmed.IsZero() && !c.came.IsZero() 
 func (w *watch) last() {
 	w.began = time.Now()
 	w.flaps = time.Since(w.lastRepair) < flapWindow
-	w.spareJobs()
-	if w.duties == nil {
+	if !w.current.canaries {
 		w.run.last(w.duration)
 		return
 	}
 	w.sayf("it lasts %v, under watch", w.duration)
-	if !w.reach().whole() { // a node that has a relay is never replaced
+	if !w.network().Whole() { // a node that has a relay is never replaced
 		w.mayOutlast(w.duration)
 	}
 	w.serveUntil(w.began.Add(w.duration))
@@ -112,27 +106,15 @@ func (w *watch) last() {
 
 // hidden reports whether relays can hide the fault from all members. Clients have no relay.
 func (w *watch) hidden() bool {
-	n := w.reach()
-	return n.whole() && every(w.clients(), func(client *member) bool {
-		return every(n.nodes, func(node *member) bool { return n.linked(client, node) })
+	n := w.network()
+	return n.Whole() && every(w.clients(), func(client *member) bool {
+		return every(n.Nodes, func(node *member) bool { return n.Linked(client, node) })
 	})
-}
-
-func (w *watch) spareJobs() {
-	switch {
-	case !w.has(cluster):
-	case w.hidden():
-		w.allFare(survives)
-	case w.reach().whole():
-		for _, m := range w.brokers() {
-			w.current.fates[m] = survives
-		}
-	}
 }
 
 // end is called after the repair. Trouble must hit the recovery, so the recovery is judged only if there is none.
 func (w *watch) end(repaired time.Time) {
-	if w.duties == nil {
+	if !w.current.canaries {
 		return
 	}
 	w.repaired = repaired
@@ -149,13 +131,8 @@ func (w *watch) end(repaired time.Time) {
 // serveUntil judges the nodes until a moment, and then until they are ready and the canaries from before that moment have come.
 func (w *watch) serveUntil(end time.Time) {
 	for {
-		statuses := map[*member]*app.Status{}
-		for _, m := range w.brokers() {
-			statuses[m] = w.status(m)
-		}
-		w.duties.noteVoters(statuses)
 		w.readEvents()
-		ready := w.judgeReadiness(statuses)
+		ready := w.judgeReadiness()
 		scheduled := w.judgeSchedule()
 		if w.judgeCanaries(end) && ready && scheduled && !time.Now().Before(end) {
 			return
@@ -168,8 +145,6 @@ func (w *watch) readEvents() {
 	events := w.observer.events()
 	for _, e := range events[w.read:] {
 		switch {
-		case e.Kind == history.Leads && w.duties != nil:
-			w.duties.noteLeader(e)
 		case e.Kind == history.CanaryCame && e.Queue == app.ScheduledCanaries:
 			w.lastRun = e.At
 		case e.Kind == history.CanarySent || e.Kind == history.CanaryConfirmed || e.Kind == history.CanaryCame:
@@ -187,7 +162,6 @@ func (w *watch) noteCanary(e history.Event) {
 	switch c := w.canaries[e.Name]; {
 	case e.Kind == history.CanarySent:
 		c.publisher = w.members[slices.IndexFunc(w.members, func(m *member) bool { return m.args.Member == e.Member })]
-		c.queue = e.Queue
 		c.sent = e.At
 	case e.Kind == history.CanaryConfirmed:
 		c.confirmed = e.At
@@ -196,47 +170,53 @@ func (w *watch) noteCanary(e history.Event) {
 	}
 }
 
-// due returns when the nodes must serve some queues again.
-func (w *watch) due(queues ...string) time.Time {
-	if !w.repaired.IsZero() {
-		return w.repaired.Add(w.limit(reconnectLimit))
+// owes reports whether a node must serve, and whether its time for that is up.
+func (w *watch) owes(m *member) (must, due bool) {
+	changed, limit := w.began, rerouteLimit
+	switch {
+	case !w.repaired.IsZero():
+		changed = w.repaired
+		limit = reconnectLimit
+	case !w.network().Whole() && slices.ContainsFunc(slices.Collect(maps.Values(w.broken)), losesLarge):
+		// A node without a relay renews its lease until a large packet has blocked that connection too. It holds its deliveries meanwhile.
+		limit += lease
 	}
-	return later(w.began, w.duties.lastHarmfulElection(queues)).Add(w.limit(rerouteLimit + w.duties.heldLonger(queues)))
+	since := time.Now().Add(-w.limit(limit))
+	return w.observer.serves(m.process, time.Now()), since.After(changed) && w.observer.serves(m.process, since)
 }
 
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
-}
+func losesLarge(d history.Defect) bool { return d == history.DropsLarge || d == history.DropsJumbo }
 
-func (w *watch) failAt(at time.Time, format string, args ...any) {
-	when := fmt.Sprintf("%v after the network has broken", at.Sub(w.began).Round(pollInterval))
+func (w *watch) unservedf(format string, args ...any) {
+	when := fmt.Sprintf("%v after the network has broken", time.Since(w.began).Round(pollInterval))
 	if !w.repaired.IsZero() {
-		when = fmt.Sprintf("%v after the repair", at.Sub(w.repaired).Round(pollInterval))
+		when = fmt.Sprintf("%v after the repair", time.Since(w.repaired).Round(pollInterval))
 	}
-	w.failf("I50 %s, %s", fmt.Sprintf(format, args...), when)
+	w.hangf("I50 %s, %s", fmt.Sprintf(format, args...), when)
 }
 
 // judgeReadiness reports whether all nodes are ready that must be.
-func (w *watch) judgeReadiness(statuses map[*member]*app.Status) bool {
-	unready := filter(w.brokers(), func(m *member) bool { return !statuses[m].Ready && w.duties.mustBeReady(m) })
-	if len(unready) > 0 && time.Now().After(w.due()) {
-		w.failAt(time.Now(), "%v is not ready (%s)", unready[0], statuses[unready[0]].WhyNotReady)
-	}
-	return len(unready) == 0
+func (w *watch) judgeReadiness() bool {
+	return every(w.brokers(), func(m *member) bool {
+		status := w.status(m)
+		must, due := w.owes(m)
+		if due && !status.Ready {
+			w.unservedf("%v is not ready (%s)", m, status.WhyNotReady)
+		}
+		return !must || status.Ready
+	})
 }
 
 // judgeSchedule reports whether the schedule runs, or need not.
 func (w *watch) judgeSchedule() bool {
-	if !slices.ContainsFunc(w.brokers(), func(m *member) bool { return w.duties.mustServe(m, app.ScheduledCanaries) }) {
-		return true
-	}
-	if time.Now().After(later(w.due(app.ScheduledCanaries), w.lastRun.Add(app.CanaryInterval+w.limit(canaryLimit)))) {
-		w.failAt(time.Now(), "no run of a schedule has come for %v", time.Since(w.lastRun).Round(pollInterval))
-	}
-	return time.Since(w.lastRun) < app.CanaryInterval+canaryLimit
+	pause := time.Since(w.lastRun) - app.CanaryInterval
+	return every(w.brokers(), func(m *member) bool {
+		must, due := w.owes(m)
+		if due && pause > w.limit(canaryLimit) {
+			w.unservedf("no run of a schedule has come for %v", time.Since(w.lastRun).Round(pollInterval))
+		}
+		return !must || pause < canaryLimit
+	})
 }
 
 // judgeCanaries reports whether all have come that were sent before a moment, and must come.
@@ -244,24 +224,21 @@ func (w *watch) judgeCanaries(before time.Time) (complete bool) {
 	complete = true
 	for _, name := range slices.Sorted(maps.Keys(w.canaries)) {
 		c := w.canaries[name]
-		queues := []string{c.queue}
-		if c.queue == app.DyingCanaries {
-			queues = append(queues, app.DeadCanaries)
-		}
-		if c.publisher == nil || !w.duties.mustServe(c.publisher, queues...) {
+		if c.publisher == nil {
 			continue
 		}
-		due := later(w.due(queues...), c.sent.Add(w.limit(canaryLimit)))
-		late := func(at time.Time) bool { return at.After(due) || at.IsZero() && time.Now().After(due) }
+		must, due := w.owes(c.publisher)
+		late := due && time.Since(c.sent) > w.limit(canaryLimit)
 		switch {
-		case late(c.confirmed):
-			w.failAt(due, "%v has no confirm for %s", c.publisher, name)
-		case late(c.came):
-			w.failAt(due, "%s of %v is confirmed and has reached no consumer", name, c.publisher)
 		case c.done():
 			delete(w.canaries, name)
-		case c.sent.Before(before):
+		case late && c.confirmed.IsZero():
+			w.unservedf("%v has no confirm for %s", c.publisher, name)
+		case late:
+			w.unservedf("%s of %v is confirmed and has reached no consumer", name, c.publisher)
+		case must && c.sent.Before(before):
 			complete = false
+			w.outcome.noteMost("slowest canary of an entitled node, s", time.Since(c.sent).Seconds())
 		}
 	}
 	return complete

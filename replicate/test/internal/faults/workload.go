@@ -53,7 +53,6 @@ func (r *run) stickBatch() {
 
 // fanOutWidely delivers one large message to many consumers, which must not disturb the others.
 func (r *run) fanOutWidely() {
-	r.allFare(survives)
 	r.succeed(r.anyWorker(), app.Order{Verb: app.FanOut})
 }
 

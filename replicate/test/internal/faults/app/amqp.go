@@ -21,7 +21,6 @@ const (
 type amqpClient struct {
 	app     *app
 	next    int
-	server  string
 	socket  net.Conn
 	opened  time.Time
 	channel *amqp091.Channel // nil if it is not connected
@@ -43,19 +42,19 @@ func (a *app) startAMQP(ctx context.Context, slot int) {
 // connect returns false if ctx ends before there is a connection. The connection ends with ctx.
 func (c *amqpClient) connect(ctx context.Context) bool {
 	for c.channel == nil && ctx.Err() == nil {
-		c.server = c.app.Plan.Servers[c.next%len(c.app.Plan.Servers)]
+		server := c.app.Plan.Servers[c.next%len(c.app.Plan.Servers)]
 		c.next++
-		if c.open(ctx) != nil {
+		if c.open(ctx, server) != nil {
 			sleep(ctx, retryPause)
 		}
 	}
 	return ctx.Err() == nil
 }
 
-func (c *amqpClient) open(ctx context.Context) error {
+func (c *amqpClient) open(ctx context.Context, server string) error {
 	dialing, cancel := context.WithTimeout(ctx, amqpHeartbeat)
 	defer cancel()
-	socket, err := c.app.connect(dialing, fmt.Sprint(c.server, ":", amqpPort))
+	socket, err := c.app.connect(dialing, fmt.Sprint(server, ":", amqpPort))
 	if err != nil {
 		return err
 	}
@@ -99,7 +98,7 @@ func (c *amqpClient) close() {
 func (c *amqpClient) disconnect(why error) {
 	c.close()
 	age := int(time.Since(c.opened).Milliseconds())
-	c.app.emit(history.Event{Kind: history.Disconnected, Name: c.server, Count: age, Text: errorText(why)})
+	c.app.emit(history.Event{Kind: history.Disconnected, To: peerOf(c.socket).Addr(), Count: age, Text: errorText(why)})
 }
 
 // publish sends a window of messages, and waits for their confirms. A nack says nothing about whether a message is stored.

@@ -25,21 +25,18 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Role says how a process gets its broker.
-type Role string
-
-// The roles.
+// The roles of package history.
 const (
-	Single Role = "single" // bourse.NewBroker on a directory
-	Shared Role = "shared" // remote.Share
-	Node   Role = "node"   // a node of a cluster
-	Client Role = "client" // remote.Dial
+	Single = history.Single
+	Shared = history.Shared
+	Node   = history.Node
+	Client = history.Client
 )
 
 // Args are the arguments of one process.
 type Args struct {
 	Process, Member int // see history.Event
-	Role            Role
+	Role            history.Role
 	Dir             string
 	Config          replicate.Config // of a node, without Dir
 	IP              netip.Addr
@@ -116,21 +113,24 @@ type app struct {
 	server *remote.Server
 	amqp   *amqp.Server
 
-	stopping    atomic.Bool
-	denied      atomic.Bool  // it has been refused a new token, so calls may fail with remote.ErrDenied
-	consumers   atomic.Int64 // numbers the subscriptions
-	held        atomic.Pointer[bourse.Delivery]
-	prefetching atomic.Pointer[bourse.Subscription]
-	dieAt       atomic.Pointer[string]
-	publishing  atomic.Int64 // the goroutines that may still publish
-	load        measuredLoad
-	running     sync.WaitGroup // all goroutines, which end with the context of Run
+	stopping   atomic.Bool
+	denied     atomic.Bool  // it has been refused a new token, so calls may fail with remote.ErrDenied
+	consumers  atomic.Int64 // numbers the subscriptions
+	held       atomic.Pointer[bourse.Delivery]
+	dieAt      atomic.Pointer[string]
+	publishing atomic.Int64 // the goroutines that may still publish
+	load       measuredLoad
+	running    sync.WaitGroup // all goroutines, which end with the context of Run
 }
 
 // Run runs the process until it is told to stop or ends by itself. To kill it, end ctx.
 func Run(ctx context.Context, args Args, env Env, orders <-chan Order) Exit {
 	a := &app{Args: args, env: env, clock: &steppedClock{start: time.Now()}, opened: make(chan struct{})}
 	a.failed = make(chan error, 1)
+	a.env.Exit = func(exit Exit) { // The director notices the end only at its next poll.
+		a.emit(history.Event{Kind: history.Stops})
+		env.Exit(exit)
+	}
 	a.log = slog.New(slog.NewTextHandler(logWriter{a}, &slog.HandlerOptions{ReplaceAttr: withoutTime}))
 	a.clock.step.Store(int64(args.ClockError))
 	a.modes.set(args.Mode)
@@ -187,6 +187,7 @@ const (
 // shutDown leaves the workloads running, so that their calls meet a broker that is closing.
 func (a *app) shutDown(method StopMethod) error {
 	a.stopping.Store(true)
+	a.emit(history.Event{Kind: history.Stops})
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	var errs []error

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"time"
 
@@ -37,9 +36,6 @@ const (
 
 // OwnCanaries returns the queue that only the node with a slot publishes to and consumes.
 func OwnCanaries(slot int) string { return fmt.Sprint("canary-own", slot) }
-
-// IsConsumedByAll reports whether every node consumes a queue of canaries.
-func IsConsumedByAll(queue string) bool { return slices.Contains(consumedByAll, queue) }
 
 // CanaryTargets returns the queues to which the node with a slot publishes.
 func CanaryTargets(slot int) []string {

@@ -53,8 +53,8 @@ func (a *app) drainBacklog(ctx context.Context) {
 
 // subscribe consumes until the subscription ends. A slow consumer holds each message for a while, so that faults find work under way.
 func (a *app) subscribe(ctx context.Context, q Queue, name string, slow bool) error {
-	consumer := a.newConsumer(name)
-	ends := func() { a.emit(history.Event{Kind: history.Unsubscribed, Queue: name, Consumer: consumer}) }
+	consumer := int(a.consumers.Add(1))
+	ends := func() { a.emit(history.Event{Kind: history.Unsubscribed, Queue: q.Name, Consumer: consumer}) }
 	defer ends()
 	prefetch := 64
 	if slow {
@@ -73,7 +73,7 @@ func (a *app) subscribe(ctx context.Context, q Queue, name string, slow bool) er
 		if s.ID() != id { // its node has lost its session, so the queue knows it as another consumer
 			id = s.ID()
 			ends()
-			consumer = a.newConsumer(name)
+			consumer = int(a.consumers.Add(1))
 		}
 		var events []history.Event
 		for _, d := range batch {
@@ -102,13 +102,6 @@ func (a *app) consumeEach(ctx context.Context, queue string, prefetch int, f fun
 		}
 	}
 	return nil
-}
-
-// newConsumer reports the start of a consumer, and returns its number.
-func (a *app) newConsumer(queue string) int {
-	consumer := int(a.consumers.Add(1))
-	a.emit(history.Event{Kind: history.Subscribes, Queue: queue, Consumer: consumer})
-	return consumer
 }
 
 // got reports a delivery, and returns the event.

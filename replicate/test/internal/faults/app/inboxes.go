@@ -16,10 +16,7 @@ import (
 
 // The exclusive queues of a process: one for broadcasts, one for replies and notices, and that of an AMQP client.
 
-// AMQPInbox begins the names of the exclusive queues of AMQP clients.
-const AMQPInbox = "amqp-inbox"
-
-const replyInbox = "replies"
+const amqpInbox, replyInbox = "amqp-inbox", "replies"
 
 // Inboxes returns the number of the exclusive queues that the process with a slot reads while all is well.
 func (p *Plan) Inboxes(slot int) int {
@@ -31,7 +28,7 @@ func (p *Plan) Inboxes(slot int) int {
 
 // IsInbox reports whether a queue is one of those exclusive queues.
 func IsInbox(queue string) bool {
-	return strings.HasPrefix(queue, Broadcast+".") || strings.HasPrefix(queue, replyInbox+".") || strings.HasPrefix(queue, AMQPInbox)
+	return strings.HasPrefix(queue, Broadcast+".") || strings.HasPrefix(queue, replyInbox+".") || strings.HasPrefix(queue, amqpInbox)
 }
 
 func (p *Plan) hasAMQPInbox(slot int) bool { return p.AMQPInbox && slot == 0 }
@@ -79,7 +76,7 @@ func (a *app) keepListening(ctx context.Context, queue bourse.Queue, exchange st
 			if err == nil {
 				a.emit(history.Event{Kind: history.Listens, Queue: queue.Name, Name: exchange})
 				err = read(queue.Name)
-				a.emit(history.Event{Kind: history.Deaf, Queue: queue.Name, Text: errorText(err)})
+				a.emit(history.Event{Kind: history.Deaf, Queue: queue.Name, Count: a.byClient(), Text: errorText(err)})
 			}
 			if err == nil || errors.Is(err, bourse.ErrClosed) {
 				a.judgeLoopEnd(ctx, queue.Name, err)
@@ -116,7 +113,7 @@ func (a *app) readReplies(ctx context.Context, queue string) error {
 func (a *app) listenByAMQP(ctx context.Context) {
 	c := &amqpClient{app: a, next: a.Process}
 	for turn := 0; c.connect(ctx); turn++ {
-		c.listen(fmt.Sprint(AMQPInbox, ".", a.Process, ".", turn))
+		c.listen(fmt.Sprint(amqpInbox, ".", a.Process, ".", turn))
 		c.close()
 		sleep(ctx, retryPause)
 	}
@@ -143,5 +140,5 @@ func (c *amqpClient) listen(queue string) {
 	if len(closed) > 0 {
 		why = fmt.Sprint(<-closed)
 	}
-	c.app.emit(history.Event{Kind: history.Deaf, Queue: queue, Text: why})
+	c.app.emit(history.Event{Kind: history.Deaf, Queue: queue, Count: history.ByClient, Text: why})
 }

@@ -25,7 +25,7 @@ func (a *app) startLongJobs(ctx context.Context, slot int) {
 			return err
 		})
 	}
-	a.running.Go(func() { work(heldQueue(slot), func() bourse.Handler { return a.newHolder(ctx) }) })
+	a.running.Go(func() { work(HeldQueue(slot), func() bourse.Handler { return a.newHolder(ctx) }) })
 	a.running.Go(func() { work(Poison, func() bourse.Handler { return a.die }) })
 }
 
@@ -56,7 +56,7 @@ func (a *app) declare(ctx context.Context) error {
 		return err
 	}
 	for slot := range a.Plan.Slots {
-		if _, err := a.broker.Enqueue(ctx, heldQueue(slot), bourse.Message{ID: "held"}); err != nil {
+		if _, err := a.broker.Enqueue(ctx, HeldQueue(slot), bourse.Message{ID: "held"}); err != nil {
 			return err
 		}
 	}
@@ -65,10 +65,10 @@ func (a *app) declare(ctx context.Context) error {
 
 func (a *app) hold(ctx context.Context, d *bourse.Delivery) error {
 	a.held.Store(d)
-	a.emit(history.Event{Kind: history.Holds, Count: d.Deliveries, Failures: d.Failures})
+	a.emit(history.Event{Kind: history.Holds, Queue: d.Queue, Count: d.Deliveries, Failures: d.Failures})
 	<-ctx.Done()
 	cause := context.Cause(ctx)
-	a.emit(history.Event{Kind: history.Cancelled, Count: d.Deliveries, Text: cause.Error()})
+	a.emit(history.Event{Kind: history.Cancelled, Queue: d.Queue, Count: d.Deliveries, Text: cause.Error()})
 	if errors.Is(cause, remote.ErrDisconnected) || errors.Is(cause, bourse.ErrNoQuorum) {
 		late, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()

@@ -4,26 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 )
 
-// Each node or single process runs the guide's Subscribe loop on two queues, and each client on a third. Nothing restarts such a loop, and
-// it fails no message.
+// Each process runs the guide's Subscribe loop on two queues. Nothing restarts such a loop, and it fails no message.
 
 const (
 	// QuickLoop is the queue whose consumers keep up with its publishers.
 	QuickLoop = "loop-quick"
 	// SlowLoop is the queue whose consumers always have a full prefetch buffer. The first failure dead-letters a message.
 	SlowLoop = "loop-slow"
-	// ClientLoop is like SlowLoop, for clients. They lose their messages with their session, which on SlowLoop would excuse the failures of
-	// brokers too.
-	ClientLoop = SlowLoop + "-clients"
-	// ClientPrefetch is that of the consumers of ClientLoop.
-	ClientPrefetch = 8
 
 	// slowLoopHold is the time that a consumer of SlowLoop takes for a message.
 	slowLoopHold = time.Second
@@ -31,37 +24,26 @@ const (
 	DefaultPrefetch = 256
 )
 
-// Loops are the settings of that workload. A queue without a name is left out, so the zero value turns it off.
+// Loops are the settings of that workload. The zero value turns it off.
 type Loops struct {
 	Quick, Slow  bourse.Queue
 	SlowPrefetch int // 0 for the default
-	Client       bourse.Queue
 }
 
-// Run reports whether the brokers have the workload.
+// Run reports whether the processes have the workload.
 func (l Loops) Run() bool { return l.Quick.Name != "" }
 
-// RunOnClients reports whether the clients have the workload.
-func (l Loops) RunOnClients() bool { return l.Client.Name != "" }
-
 func (l Loops) queues() []bourse.Queue {
-	return slices.DeleteFunc([]bourse.Queue{l.Quick, l.Slow, l.Client}, func(q bourse.Queue) bool { return q.Name == "" })
+	if !l.Run() {
+		return nil
+	}
+	return []bourse.Queue{l.Quick, l.Slow}
 }
 
-// IsSlowLoop reports whether a queue is SlowLoop or ClientLoop.
-func IsSlowLoop(queue string) bool { return queue == SlowLoop || queue == ClientLoop }
-
 func (a *app) startLoops(ctx context.Context) {
-	start := func(queue string, prefetch int) {
-		a.running.Go(func() { a.judgeLoopEnd(ctx, queue, a.loop(ctx, queue, prefetch)) })
-	}
-	loops := a.Plan.Loops
-	if loops.Run() && (a.Role == Node || a.Role == Single) {
-		start(QuickLoop, 0)
-		start(SlowLoop, loops.SlowPrefetch)
-	}
-	if loops.RunOnClients() && a.Role == Client {
-		start(ClientLoop, ClientPrefetch)
+	for _, q := range a.Plan.Loops.queues() {
+		prefetch := map[string]int{SlowLoop: a.Plan.Loops.SlowPrefetch}[q.Name]
+		a.running.Go(func() { a.judgeLoopEnd(ctx, q.Name, a.loop(ctx, q.Name, prefetch)) })
 	}
 }
 
@@ -77,7 +59,7 @@ func (a *app) loop(ctx context.Context, queue string, prefetch int) error {
 			return err
 		}
 		e := a.got(queue, d, 0)
-		if IsSlowLoop(queue) {
+		if queue == SlowLoop {
 			a.emit(history.Event{Kind: history.Served, Name: queue})
 			a.workSlowly(ctx)
 		}
@@ -138,13 +120,4 @@ func (a *app) topUpSlowLoop(ctx context.Context, order Order) error {
 	}
 	_, err = a.attempt(ctx, s, all)
 	return err
-}
-
-// countConsumers returns those of a queue, including any that a process has left behind. It fails while dead letters are on their way.
-func (a *app) countConsumers(ctx context.Context, queue string) (int, error) {
-	stats, err := a.broker.CurrentStats(ctx, queue)
-	if err == nil && stats.Dying > 0 {
-		err = fmt.Errorf("%d messages are dying", stats.Dying)
-	}
-	return stats.Consumers, err
 }

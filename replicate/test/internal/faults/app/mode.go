@@ -26,6 +26,7 @@ type Mode struct {
 	OtherData bool // the broker may be replaced by another one
 
 	Unreadable bool // a node cannot read all its messages
+	Squeezes   int  // is odd while a fault takes disk space or memory, for which brokers shorten the histories of jobs
 
 	Faulty       bool // the code of some jobs in UserJobs goes wrong
 	BadRelease   bool // a process that starts only works on UserJobs, and crashes by itself at once

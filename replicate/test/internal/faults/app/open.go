@@ -7,6 +7,7 @@ import (
 	"hash/crc32"
 	"net"
 	"net/netip"
+	"os"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -45,6 +46,9 @@ const ReservedSegments = 4
 
 func (a *app) open(ctx context.Context) (err error) {
 	opts := bourse.Options{Clock: a.clock, Logger: a.log, MemoryLimit: a.Plan.MemoryLimit}
+	if !a.Plan.Measures && !a.Plan.Service {
+		ctx = backend.WithTracer(ctx, tracer{a, a.Plan.Rules()})
+	}
 	switch a.Role {
 	case Client:
 		return a.dial(ctx)
@@ -97,6 +101,7 @@ func (a *app) offsite() bourse.Offsite {
 }
 
 func (a *app) dial(ctx context.Context) (err error) {
+	a.emit(history.Event{Kind: history.Dials, Name: a.clientName()})
 	var addresses []string
 	for _, server := range a.Plan.Servers {
 		addresses = append(addresses, fmt.Sprint(server, ":", remotePort))
@@ -149,17 +154,25 @@ func (a *app) listen(address string) (net.Listener, error) {
 	return net.Listen("tcp", address)
 }
 
-func (a *app) connect(ctx context.Context, address string) (net.Conn, error) {
+func (a *app) connect(ctx context.Context, address string) (conn net.Conn, err error) {
 	if a.env.Dial != nil {
-		return a.env.Dial(ctx, address)
+		conn, err = a.env.Dial(ctx, address)
+	} else {
+		conn, err = new(net.Dialer).DialContext(ctx, "tcp", address)
 	}
-	return new(net.Dialer).DialContext(ctx, "tcp", address)
+	if err == nil && peerOf(conn).Port() == remotePort {
+		a.emit(history.Event{Kind: history.Connects, To: peerOf(conn).Addr()})
+	}
+	return conn, err
 }
+
+func peerOf(conn net.Conn) netip.AddrPort { return netip.MustParseAddrPort(conn.RemoteAddr().String()) }
 
 func (a *app) share(ctx context.Context, opts bourse.Options) (err error) {
 	opts.Dir = a.Dir
 	opts.DirWait = time.Hour
-	opts.Preallocate = 1 << 20 // a short log makes checkpoints frequent, which must keep the stamps of publishes
+	a.emit(history.Event{Kind: history.Dials, Name: fmt.Sprint(os.Getpid())}) // it has no token
+	opts.Preallocate = 1 << 20                                                // a short log makes checkpoints frequent, which must keep the stamps of publishes
 	a.broker, err = remote.Share(ctx, opts)
 	if err == nil && !backend.PartsOf(a.broker).Backend.Traits().Resumes {
 		a.emit(history.Event{Kind: history.Owns})
@@ -241,7 +254,7 @@ func (a *app) hooks() seam.Hooks {
 		Elected: func(group, term, leader uint64) {
 			// Only a leader's own word counts. A snapshot carries no term, so a follower takes even its deposed sender for the leader.
 			if node := a.node.Load(); node != nil && node.Node() == leader {
-				a.emit(history.Event{Kind: history.Leads, Name: fmt.Sprint(group, "/", term), Count: int(leader)})
+				a.emit(history.Event{Kind: history.Leads, Name: fmt.Sprint(group, "/", term), Group: int(group), Count: int(leader)})
 			}
 			a.reportRise("term", group, term)
 		},

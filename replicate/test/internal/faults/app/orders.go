@@ -74,8 +74,6 @@ const (
 
 	TopUpSlowLoop  Verb = "top up slow loop" // until Queue has Count messages
 	CountConsumers Verb = "count consumers"  // Reply.Count is the number of those of Queue
-	Prefetch       Verb = "prefetch"         // the messages of a new queue
-	CountUnharmed  Verb = "count unharmed"   // Reply.Count is the number of those that are ready without a failure
 
 	ReserveStop Verb = "reserve stop" // as a preStop hook does
 
@@ -236,11 +234,9 @@ func (a *app) obey(ctx context.Context, order Order, reply *Reply) (err error) {
 	case TopUpSlowLoop:
 		err = a.topUpSlowLoop(ctx, order)
 	case CountConsumers:
-		reply.Count, err = a.countConsumers(ctx, order.Queue)
-	case Prefetch:
-		err = a.prefetch(ctx)
-	case CountUnharmed:
-		reply.Count, err = a.countUnharmed(ctx)
+		var s bourse.QueueStats
+		s, err = b.CurrentStats(ctx, order.Queue)
+		reply.Count = s.Consumers
 	case SetFragile:
 		err = a.setFragile(ctx, order.Count == 1)
 	case FillFragile:

@@ -49,6 +49,7 @@ type Plan struct {
 	LetterBursts bool // bursts of dead letters and their replays
 
 	Transient bool // broadcasts, replies and transient messages
+	AllFast   bool // all nodes have Config.FastTransient
 	AMQPInbox bool // an AMQP client reads the broadcasts too
 
 	Timed     bool          // timed jobs
@@ -92,7 +93,8 @@ const (
 	spreadShards                = 2
 )
 
-func heldQueue(slot int) string { return fmt.Sprint("held", slot) }
+// HeldQueue returns the queue with the long job of a slot.
+func HeldQueue(slot int) string { return fmt.Sprint("held", slot) }
 
 // lasting returns a queue in which only a nack, or the end of a consumer, requeues a message.
 func lasting(name, atomicSet string) bourse.Queue {
@@ -122,7 +124,7 @@ func (p *Plan) declarations() []bourse.Declaration {
 		}
 	}
 	for slot := range p.Slots {
-		held := lasting(heldQueue(slot), "")
+		held := lasting(HeldQueue(slot), "")
 		held.Dedup.UntilDone = true
 		all = append(all, held)
 	}
@@ -196,14 +198,22 @@ func (p *Plan) unconsumed() map[string]int {
 	return all
 }
 
-// Rules returns what the checker needs to know about the queues.
+// Rules returns what the checker needs to know about the queues whose deliveries are traced.
 func (p *Plan) Rules() map[string]history.QueueRules {
-	all := map[string]history.QueueRules{DelayQueue: {DeadLetters: DeadLetters}}
+	unlimited := history.QueueRules{MaxRetries: bourse.NoLimit}
+	all := map[string]history.QueueRules{
+		DelayQueue: {DeadLetters: DeadLetters}, DeadLetters: unlimited, TimedQueue: unlimited, jobs: unlimited, requests: unlimited,
+		UserJobs:     {MaxRetries: bourse.NoLimit, Backoff: true},
+		DurableQueue: {MaxRetries: bourse.NoLimit, Backoff: p.Durable.Queue.Retry.Min > 0},
+	}
 	for _, q := range p.Queues {
-		all[q.Name] = history.QueueRules{DeadLetters: DeadLetters, MaxRetries: q.MaxRetries, Delay: q.Delay}
+		all[q.Name] = history.QueueRules{DeadLetters: DeadLetters, MaxRetries: q.MaxRetries, Delay: q.Delay, Backoff: q.Retry.Min > 0}
 	}
 	for _, q := range p.Loops.queues() {
-		all[q.Name] = history.QueueRules{DeadLetters: DeadLetters, MaxRetries: max(q.MaxRetries, 0)} // NoRetry is negative
+		all[q.Name] = history.QueueRules{DeadLetters: DeadLetters, MaxRetries: max(q.MaxRetries, 0), Faultless: true} // NoRetry is negative
+	}
+	for slot := range p.Slots {
+		all[HeldQueue(slot)] = history.QueueRules{MaxRetries: bourse.NoLimit, Faultless: true}
 	}
 	return all
 }

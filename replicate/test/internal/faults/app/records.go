@@ -14,17 +14,15 @@ import (
 
 const recordQueue = "recorded"
 
-// RecordGone begins the report of a record that has vanished. The harness accepts that once a broker has logged that it shortens histories.
-const RecordGone = "I43 the record of a job is gone"
-
 func recordedError(id string) string  { return strings.Repeat("error of "+id, 30) }
 func recordedResult(id string) string { return strings.Repeat("result of "+id, 30) }
 
 // recordReader is the jobs of one process.
 type recordReader struct {
-	app     *app
-	awaited string // the ID of a confirmed job; "": none
-	done    []bourse.JobRecord
+	app      *app
+	awaited  string // the ID of a confirmed job; "": none
+	done     []bourse.JobRecord
+	squeezes int // Mode.Squeezes before the first of these jobs
 }
 
 func (a *app) startRecords(ctx context.Context) {
@@ -46,7 +44,10 @@ func (a *app) startRecords(ctx context.Context) {
 
 func (r *recordReader) advance(ctx context.Context, call int) error {
 	const newJobEvery = 16 // more jobs that fail would be a problem of the queue
+	squeezes := r.app.modes.get().Squeezes
 	switch b := r.app.broker; {
+	case squeezes != r.squeezes:
+		*r = recordReader{app: r.app, squeezes: squeezes}
 	case r.awaited != "":
 		return r.await(ctx)
 	case call%newJobEvery == 0:
@@ -65,7 +66,7 @@ func (r *recordReader) await(ctx context.Context) error {
 	j, err := r.app.broker.Job(ctx, recordQueue, r.awaited)
 	switch {
 	case errors.Is(err, bourse.ErrNotFound) && !r.app.modes.get().OtherData:
-		r.app.wrongf("%s: %s", RecordGone, r.awaited)
+		r.reportGonef("%s", r.awaited)
 	case err != nil || j.State != bourse.JobDone:
 		return err
 	default:
@@ -82,18 +83,25 @@ func (r *recordReader) compare(ctx context.Context, want *bourse.JobRecord) erro
 		return err
 	}
 	if len(page.Jobs) == 0 {
-		r.app.wrongf("%s: a search for %s has returned %+v", RecordGone, want.ID, page)
+		r.reportGonef("a search for %s has returned %+v", want.ID, page)
 		return nil
 	}
 	got := page.Jobs[0]
 	first := got.Attempts[0]
 	if string(got.Result) != recordedResult(got.ID) || first.Outcome == "failed" && first.Error != recordedError(got.ID) {
-		r.app.wrongf("%s in part: %+v", RecordGone, got) // a full disk takes neither
+		r.reportGonef("its result or error: %+v", got)
 	}
 	if !slices.Equal(workersOf(&got), workersOf(want)) {
 		r.app.wrongf("I43 the attempts of a finished job have changed from %+v to %+v", want.Attempts, got.Attempts)
 	}
 	return nil
+}
+
+// reportGonef complains unless a fault has taken disk space or memory since the job was enqueued.
+func (r *recordReader) reportGonef(format string, args ...any) {
+	if r.squeezes%2 == 0 && r.squeezes == r.app.modes.get().Squeezes {
+		r.app.wrongf("I43 the record of a job is gone: "+format, args...)
+	}
 }
 
 func workersOf(j *bourse.JobRecord) (all []string) {

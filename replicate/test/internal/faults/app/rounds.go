@@ -30,7 +30,7 @@ var roundDeclarations = []bourse.Declaration{
 }
 
 // HasRounds reports whether a process goes through rounds.
-func (p *Plan) HasRounds(role Role, slot int) bool {
+func (p *Plan) HasRounds(role history.Role, slot int) bool {
 	return p.Rounds && slot != NoSlot && slot < roundSlots && (role == Node || role == Single)
 }
 

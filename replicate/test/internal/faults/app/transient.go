@@ -17,9 +17,9 @@ import (
 
 const (
 	// Archive is a replicated queue without consumers. The order ReadArchive reports what it has got.
-	Archive = "archive"
+	Archive = history.Archive
 	// Notices is an exchange that Archive and the reply queues are bound to.
-	Notices = "notices"
+	Notices = history.Notices
 	// Broadcast is the exchange of the manual's loop.
 	Broadcast = "broadcast"
 
@@ -86,9 +86,10 @@ func (p *poster) post(ctx context.Context, r route) bool {
 	if p.stream == rejected {
 		e.Call = r.RoutingKey
 	}
-	if a.Role == Client {
-		e.Count = history.ByClient
-	}
+	e.Count = a.byClient()
+	// The broadcast queue of a node without the option is replicated and has a limit, so its messages are stored durably.
+	e.Quick = e.Text == string(history.Fast) && a.Role == Node && (r.target != Broadcast || a.Plan.AllFast)
+	e.Quick = e.Quick && a.modes.get().Squeezes%2 == 0 // a full disk refuses it, and full memory blocks it
 	r.Body = sizedBody(e.Name, r.bytes+p.number%200)
 	a.emitAs(history.Sends, e)
 	if err := a.broker.Publish(ctx, r.Message); err != nil {
@@ -103,6 +104,14 @@ func (p *poster) post(ctx context.Context, r route) bool {
 	}
 	a.emit(history.Event{Kind: history.Sent, Name: e.Name})
 	return true
+}
+
+// byClient returns the Count of a Sends or Deaf event.
+func (a *app) byClient() int {
+	if a.Role == Client {
+		return history.ByClient
+	}
+	return 0
 }
 
 // postedName returns the name of a message of a poster, whose body it checks.

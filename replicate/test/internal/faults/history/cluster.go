@@ -3,7 +3,7 @@ package history
 import "slices"
 
 // checkReplicas judges what must be the same on all nodes, what must never go back, and what must happen once.
-func checkReplicas(r *Result, events []Event, rules Rules) {
+func checkReplicas(r *Result, h *record) {
 	type key struct {
 		kind   Kind
 		name   string
@@ -11,7 +11,7 @@ func checkReplicas(r *Result, events []Event, rules Rules) {
 	}
 	first := map[key]Event{}
 	last := map[key]Event{}
-	for _, e := range events {
+	for _, e := range h.events {
 		if e.Kind != State && e.Kind != Leads && e.Kind != Rises && e.Kind != ScheduleRan {
 			continue
 		}
@@ -32,10 +32,8 @@ func checkReplicas(r *Result, events []Event, rules Rules) {
 			r.wrongf(18, e, "the term has two leaders")
 		case e.Kind == Rises && e.Count < own.Count:
 			r.wrongf(18, e, "has gone back from %d to %d", own.Count, e.Count)
-		case e.Kind == ScheduleRan && again && !rules.ClockStepped: // a run is named after its time of day
+		case e.Kind == ScheduleRan && again && h.stepped.IsZero(): // a run is named after its time of day
 			r.wrongf(10, e, "the schedule has run twice")
-		case e.Kind == ScheduleRan:
-			r.ScheduleRuns++
 		}
 	}
 }
@@ -64,7 +62,6 @@ func checkRoutes(r *Result, events []Event) {
 		if next == 0 || all[next-1].Kind != Bound || !all[next-1].At.Before(asked[e.Process].At) {
 			continue
 		}
-		r.Routes++
 		if all[next-1].Count != e.Count {
 			r.wrongf(20, e, "was routed by a binding of the past")
 		}
@@ -80,7 +77,6 @@ func checkPromotions(r *Result, events []Event) {
 		if e.Kind != Promotes {
 			continue
 		}
-		r.Promotions++
 		opened := func(o Event) bool { return o.Kind == Opens && o.Name == e.Name && !o.At.After(e.At) }
 		if !slices.ContainsFunc(events, opened) {
 			r.wrongf(18, e, "the node was promoted before it had any data")

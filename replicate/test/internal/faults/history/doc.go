@@ -1,5 +1,6 @@
-// Package history holds what the processes of a fault run have seen, and judges it. It does no I/O. A finding begins with the number of
-// the invariant that it breaks:
+// Package history holds what the processes of a fault run have seen and what the run has done to them, and judges it. The result follows
+// from the history alone. Whatever excuses a failure or a redelivery must have happened to the process that held the message (holders.go),
+// and Timeline.Entitled says who was to be spared. A finding names the invariant that it breaks:
 //
 //   - I1, I22: A message that was confirmed or delivered is never lost. A confirmed one reaches every queue that it is routed to.
 //   - I2, I3: Every delivered message was published with that body, and its publish was not rejected.
@@ -29,8 +30,8 @@
 //     suspended process has until it runs again. If a power cut has undone a delivery of a single process, its handler has 3/4 of the
 //     lease.
 //   - I35: The jobs of a lost client run elsewhere within 1.25 leases, counted from the loss or from the last restart or election that
-//     renews its lease. They may start later only while they wait for a suspect.
-//   - I36: A deploy within half a lease cancels no handler of another process, and repeats none of its jobs.
+//     renews its lease. They may start later only by the documented waits of suspects in their queue.
+//   - I36: A process that is entitled to its session loses no handler and no connection, and none of its jobs runs twice.
 //   - I37: A confirmed pause of a message group, and its confirmed limits, hold until they are lifted.
 //   - I38: A Work never starts a job that it still runs.
 //   - I39: No sound job dies or starves of the fault of another job or worker. After a release that crashes by itself, sound jobs are not
@@ -40,16 +41,15 @@
 //   - I41: The other nodes name a sick node, and within a minute confirm in at most twice their usual time. It costs no job an attempt. It
 //     is replaced only for an unusable disk, and never with the only copy of a queue.
 //   - I42: A paused schedule does not run, and a rescheduled job waits for its new time.
-//   - I43: A finished job keeps its attempts, errors and result, unless a broker has logged that it shortens histories.
+//   - I43: A finished job keeps its attempts, errors and result, unless a fault has taken disk space or memory since.
 //   - I44: Under a steady load, the heap, the goroutines, the open files, the directory and the bytes that an open reads level off.
 //   - I45: A plain Subscribe loop ends only with its broker or client, and gets messages again after each fault.
-//   - I46: A message that no program has seen gets no failure, unless a process was killed or the others had to take it for dead.
-//   - I47: An ack that returned nil holds, with the same exceptions. A node that comes back late loses it only if its shutdown returned an
-//     error.
+//   - I46: A message whose handler does not fail it gets one failure at most for each holder that was killed or could be taken for dead.
+//   - I47: An ack that returned nil holds, unless that happens to its process. A shutdown without an error keeps it in any case.
 //   - I48: A shortage of file descriptors or inodes ends no process, and fails no liveness probe. A node names it as a problem.
 //   - I49: A node that finds its data stale or corrupt calls Config.OnFailure, if it has one. Its calls then give ErrStorage, it is not
 //     live, and Shutdown returns.
-//   - I50: While the network is broken, the nodes that reach a majority serve within 15 s, and all nodes within 5 s of the repair.
+//   - I50: While the network is broken, the entitled nodes serve within 15 s, and all nodes within 5 s of the repair.
 //   - I51: A problem names each link that needs a relay, and no other. After the repair it goes, and the link is used again.
 //   - I52: A confirmed message reaches an exclusive queue, unless its publisher's node crashes or reports it at Close, or the queue ends. A
 //     queue that delivers past a gap ends within 2 s, and one that a publish does not find has ended.
@@ -57,8 +57,7 @@
 //     queue is revived first. A crash loses only the last ones. A Close that gives ErrStorage counts as a crash.
 //   - I54: The messages of I52 and I53 come once, and in the order of their publisher, or of a client while it keeps its server. A dead
 //     letter into or out of an exclusive queue may come twice.
-//   - I55: The exclusive queues of a node that was spared do not end, also behind a relay. A node is not spared if the queue of an absent
-//     AMQP client fills its memory.
-//   - I56: With FastTransient, such a node confirms each transient publish within 1 s, or with real processes within 5 s.
+//   - I55: The exclusive queues of a node that is entitled to its session do not end, also behind a relay.
+//   - I56: With FastTransient, such a node confirms each transient publish within 1 s, unless a fault takes disk space or memory.
 //   - I57: Durable publishes and dead letters go on before the lease of an absent owner has ended.
 package history

@@ -67,18 +67,16 @@ func Unfinished(events []Event) int {
 	return len(known) - len(finished)
 }
 
-func checkDurableJobs(r *Result, events []Event, rules Rules) {
+func checkDurableJobs(r *Result, h *record) {
 	jobs := map[string][]Event{}
-	for _, e := range events {
+	for _, e := range h.events {
 		switch e.Kind {
 		case Submitted, Begins, Executes, Waits, Returns, Finishes, Signals, Accepted, TooLate, Conflicts, NoJob:
 			jobs[e.Name] = append(jobs[e.Name], e)
 		}
 	}
 	for _, events := range jobs {
-		// Real processes are read in any order. In a bubble many events have the same time, and are in their true order.
-		slices.SortStableFunc(events, func(a, b Event) int { return a.At.Compare(b.At) })
-		c := jobCheck{Result: r, rules: rules, events: events}
+		c := jobCheck{Result: r, whole: h, events: events}
 		c.check()
 	}
 }
@@ -86,7 +84,7 @@ func checkDurableJobs(r *Result, events []Event, rules Rules) {
 // jobCheck judges one durable job. Its methods take indexes of events.
 type jobCheck struct {
 	*Result
-	rules  Rules
+	whole  *record
 	events []Event // in the order of time
 }
 
@@ -131,7 +129,7 @@ func (c *jobCheck) check() {
 			c.checkAnswer(i)
 		}
 	}
-	if c.firstOf(Finishes, "") == never {
+	if c.whole.complete && c.firstOf(Finishes, "") == never {
 		c.wrongf(33, c.events[0], "has not ended; its last event is %v", c.events[len(c.events)-1])
 	}
 }
@@ -191,7 +189,7 @@ func (c *jobCheck) checkLength(waits, ends Event) {
 	if waits.Call == SignalCall {
 		c.Durable.TimedOut++
 	}
-	if c.rules.ClockStepped && !ends.At.Before(c.rules.FirstClockStep) {
+	if stepped := c.whole.stepped; !stepped.IsZero() && !ends.At.Before(stepped) {
 		return
 	}
 	c.Durable.TimedWaits++

@@ -62,13 +62,9 @@ func TestEachInvariantOfDurableJobsIsChecked(t *testing.T) {
 		{"I33", "1 begins;1 waits go"},
 	} {
 		events := parseJob(t, c.history)
-		found := Check(events, Rules{}).Wrong
-		named := ""
-		for _, line := range found {
-			named += strings.Fields(line)[0]
-		}
-		if named != c.want {
-			t.Errorf("%s\n\tfound %q, want %q", c.history, found, c.want)
+		result := Check(append(events, Event{At: time.Unix(2000, 0), Kind: Emptied}), Rules{})
+		if named(result.Findings) != c.want {
+			t.Errorf("%s\n\tfound %q, want %q", c.history, result.Summary(), c.want)
 		}
 		if n := Unfinished(events); (n == 1) != (c.want == "I33") {
 			t.Errorf("%s\n\thas %d unfinished jobs", c.history, n)
@@ -81,7 +77,7 @@ func TestOnlyAnEarlierDeliveryMayBeginLate(t *testing.T) {
 	for history, want := range map[string]int{late + "1 finishes": 0, late + "2 returns a x;2 finishes": 1} {
 		events := parseJob(t, history)
 		events[0].Failures = 1
-		if wrong := Check(events, Rules{}).Wrong; len(wrong) != want {
+		if wrong := Check(events, Rules{}).Findings; len(wrong) != want {
 			t.Errorf("%s\n\tfound %q", history, wrong)
 		}
 	}
@@ -90,7 +86,7 @@ func TestOnlyAnEarlierDeliveryMayBeginLate(t *testing.T) {
 func TestOnlyWaitsBeforeAClockStepAreTimed(t *testing.T) {
 	events := parseJob(t, "1 waits nap;2 returns nap -;2 finishes")
 	for step, want := range []int{0, 0, 1} {
-		if wrong := Check(events, Rules{ClockStepped: true, FirstClockStep: events[step].At}).Wrong; len(wrong) != want {
+		if wrong := Check(append(events, Event{At: events[step].At, Kind: StepsClock}), Rules{}).Findings; len(wrong) != want {
 			t.Errorf("with a step at event %d: %q", step, wrong)
 		}
 	}

@@ -2,6 +2,7 @@ package history
 
 import (
 	"fmt"
+	"net/netip"
 	"time"
 )
 
@@ -21,6 +22,10 @@ type Event struct {
 
 	Run  int    `json:",omitzero"` // identifies a call of the handler of a durable or timed job, within its process
 	Call string `json:",omitzero"` // the name of a step, a sleep or a signal of that job; or the exclusive queue in which a message dies
+
+	Group  int        `json:",omitzero"` // of Raft
+	IP, To netip.Addr `json:",omitzero"`
+	Quick  bool       `json:",omitzero"` // the confirm of this transient message waits for no other node
 }
 
 // Kind says what an event is about.
@@ -40,15 +45,42 @@ const (
 	Found     Kind = "found"     // the message is in a queue that nobody consumes; Count is its shard
 )
 
-// Subscriptions and processes.
+// Subscriptions and connections.
 const (
-	Subscribes   Kind = "subscribes"   // Subscribe is about to be called
 	Unsubscribed Kind = "unsubscribed" // the subscription has ended, or Subscribe has failed
-	Ended        Kind = "ended"        // the process has ended
-	Absent       Kind = "absent"       // it was killed, or has been away for so long that the others cannot tell it from a dead one
-	Late         Kind = "late"         // likewise, but it has shut down without an error, so it has lost no ack
+	Dials        Kind = "dials"        // servers will know the process by this name
+	Connects     Kind = "connects"     // a client has opened a connection to the server To
 	Reconnects   Kind = "reconnects"   // a client has opened a connection that is not its first
-	Wrong        Kind = "wrong"        // the process has seen what must not be
+	Disconnected Kind = "disconnected" // an AMQP connection to the server To has ended, at an age of Count milliseconds
+	Attaches     Kind = "attaches"     // a broker makes the consumer Call, for itself or for the client with this name
+	Delivers     Kind = "delivers"     // a replica in Group has given a message to the consumer Call
+)
+
+// What the director does to a process, or to its member.
+const (
+	Runs       Kind = "runs"        // it starts on the machine IP, with the Role in Text
+	Stops      Kind = "stops"       // it is about to end, or is told to leave its cluster
+	Ended      Kind = "ended"       // it has ended
+	Hindered   Kind = "hindered"    // a fault keeps the member from its work, although it may run
+	Freed      Kind = "freed"       // that fault is over
+	Suspends   Kind = "suspends"    // it is about to be stopped by a signal
+	Resumes    Kind = "resumes"     // it has been continued
+	PowerFails Kind = "power-fails" // its disk loses what was not fsynced
+	StepsClock Kind = "steps-clock" // the clock of a broker without replicas is set
+	Breaks     Kind = "breaks"      // the route from IP to To has the Defect in Text, or works again
+	Revived    Kind = "revived"     // queues that have lacked a majority for Count milliseconds were revived
+	Settled    Kind = "settled"     // the messages of a Ledger that were confirmed Count milliseconds ago are due
+	Healed     Kind = "healed"      // all members work
+	Emptied    Kind = "emptied"     // the faults are over, the queues with consumers are empty, and the others have been read
+)
+
+// The findings of a process or of the director, each in Text.
+const (
+	Wrong  Kind = "wrong"  // it has seen what must not be
+	Late   Kind = "late"   // a service has come late, or has been interrupted
+	Hangs  Kind = "hangs"  // a wait has reached its limit, which ends the run
+	Missed Kind = "missed" // a precondition does not hold
+	Stalls Kind = "stalls" // a real process has not run for Count milliseconds from At on
 )
 
 // Rounds on queues that one process has to itself. The name of a message begins with that of its round.
@@ -91,14 +123,13 @@ const (
 	NoJob     Kind = "no-job"    // ErrNotFound
 )
 
-// The handlers of timed jobs, and what can keep one from ending in time.
+// The handlers of timed jobs and of long jobs.
 const (
-	Starts     Kind = "starts"      // a handler has the job
-	Completes  Kind = "completes"   // it is about to return nil, and its context is live
-	Loses      Kind = "loses"       // its context has ended, with the cause in Text
-	Suspends   Kind = "suspends"    // the process is about to be stopped by a signal
-	Resumes    Kind = "resumes"     // it has been continued
-	PowerFails Kind = "power-fails" // the disk of the process loses what was not fsynced
+	Starts    Kind = "starts"    // a handler has a timed job
+	Completes Kind = "completes" // it is about to return nil, and its context is live
+	Loses     Kind = "loses"     // its context has ended, with the cause in Text
+	Holds     Kind = "holds"     // the handler of the process's long job has started
+	Cancelled Kind = "cancelled" // that handler was cancelled, with the cause in Text
 )
 
 // Topology and replication.
@@ -109,7 +140,7 @@ const (
 	Routed      Kind = "routed"   // Count is 1 if it has found the binding
 	ScheduleRan Kind = "ran"      // the queue of the schedule has a message with this name
 	State       Kind = "state"    // the name is "group/index", and Count a hash of the machine there
-	Leads       Kind = "leads"    // the name is "group/term", and Count the leader
+	Leads       Kind = "leads"    // the name is "group/term", and Count the node of the process, which leads Group
 	Rises       Kind = "rises"    // Count must never fall for this name and member
 	Opens       Kind = "opens"    // the node with this name is about to open its broker, and has no data until then
 	Promotes    Kind = "promotes" // the node with this name is about to get a vote
@@ -134,39 +165,37 @@ const (
 	Closed  Kind = "closed"   // the process has shut its broker down, with the error in Text
 )
 
-// ByClient is the Count of a Sends event of a client.
+// ByClient is the Count of a Sends or Deaf event of a client, also of one that speaks AMQP.
 const ByClient = 1
 
 // These steer the run. Check ignores them.
 const (
-	Served       Kind = "served"       // a call of the stream with this name has succeeded; At is when it began
-	CallFailed   Kind = "call-failed"  // or it has failed, with the error in Text
-	Holds        Kind = "holds"        // the handler of the process's long job has started
-	Cancelled    Kind = "cancelled"    // that handler was cancelled, with the cause in Text
-	Disconnected Kind = "disconnected" // an AMQP connection to the server with this name has ended, at an age of Count milliseconds
-	Owns         Kind = "owns"         // the process owns the shared directory
-	Log          Kind = "log"          // Text is a log record
+	Served     Kind = "served"      // a call of the stream with this name has succeeded; At is when it began
+	CallFailed Kind = "call-failed" // or it has failed, with the error in Text
+	Owns       Kind = "owns"        // the process owns the shared directory
+	Log        Kind = "log"         // Text is a log record
 )
+
+// began returns the beginning of the Count milliseconds that end with an event.
+func (e Event) began() time.Time { return e.At.Add(-time.Duration(e.Count) * time.Millisecond) }
+
+const timeFormat = "02 15:04:05.000"
 
 // String returns the event as a line of a transcript.
 func (e Event) String() string {
-	line := fmt.Sprintf("%s m%d/p%d %s", e.At.Format("02 15:04:05.000"), e.Member, e.Process, e.Kind)
+	line := fmt.Sprintf("%s m%d/p%d %s", e.At.Format(timeFormat), e.Member, e.Process, e.Kind)
 	for _, text := range []string{e.Queue, e.Name, e.Call} {
 		if text != "" {
 			line += " " + text
 		}
 	}
-	if e.Run != 0 {
-		line += fmt.Sprint(" run=", e.Run)
+	if e.To.IsValid() {
+		line += fmt.Sprint(" to=", e.To)
 	}
-	if e.Consumer != 0 {
-		line += fmt.Sprint(" consumer=", e.Consumer)
-	}
-	if e.Count != 0 {
-		line += fmt.Sprint(" count=", e.Count)
-	}
-	if e.Failures != 0 {
-		line += fmt.Sprint(" failures=", e.Failures)
+	for i, number := range []int{e.Run, e.Consumer, e.Count, e.Failures} {
+		if number != 0 {
+			line += fmt.Sprint([]string{" run=", " consumer=", " count=", " failures="}[i], number)
+		}
 	}
 	if e.Text != "" {
 		line += " " + e.Text

@@ -41,48 +41,47 @@ func Holdings(events []Event) []Hold {
 	return all
 }
 
-// LeaseRules say how long two handlers may have one job.
-type LeaseRules struct {
-	Trust time.Duration // how long a client that has no server keeps its handlers running
-	Slack time.Duration // how late the end of a handler may be reported
-}
+// TrustPeriod is how long a client without a server keeps its handlers running, at most.
+const TrustPeriod = Lease * 3 / 4
 
 // checkLeases finds handlers that have kept a job after its queue has given it to another.
-func checkLeases(r *Result, events []Event, rules Rules) {
-	excuses := slices.DeleteFunc(slices.Clone(events), func(e Event) bool {
+func checkLeases(r *Result, h *record) {
+	excuses := slices.DeleteFunc(slices.Clone(h.events), func(e Event) bool {
 		return e.Kind != PowerFails && e.Kind != Suspends && e.Kind != Resumes
 	})
 	earlier := map[string][]Hold{} // by job
-	for _, h := range Holdings(events) {
+	for _, second := range Holdings(h.events) {
 		r.TimedRuns++
-		for _, first := range earlier[h.Start.Name] {
-			deadline := dueEnd(first.Start, h.Start, excuses, rules).Add(rules.Leases.Slack)
-			if first.Runs() || first.End.At.After(deadline) {
-				r.wrongf(34, h.Start, "was delivered while member %d held it with a live context", first.Start.Member)
+		for _, first := range earlier[second.Start.Name] {
+			end := first.End.At
+			if first.Runs() {
+				end = h.events[len(h.events)-1].At
+			}
+			if end.After(h.dueEnd(first.Start, second.Start, excuses).Add(h.rules.Slack)) {
+				r.wrongf(34, second.Start, "was delivered while member %d held it with a live context", first.Start.Member)
 			}
 		}
-		earlier[h.Start.Name] = append(earlier[h.Start.Name], h)
+		earlier[second.Start.Name] = append(earlier[second.Start.Name], second)
 	}
 }
 
 // dueEnd returns when the handler that began with first must have ended, given that another began with second.
-func dueEnd(first, second Event, excuses []Event, rules Rules) time.Time {
+func (h *record) dueEnd(first, second Event, excuses []Event) time.Time {
 	due := second.At
 	suspended := false
 	for _, e := range excuses {
-		between := !e.At.Before(first.At) && !e.At.After(second.At)
 		switch {
 		case e.Kind == PowerFails:
-			// A single process has forgotten the first delivery, so the second has no higher number.
-			limit := e.At.Add(rules.Leases.Trust)
-			if between && !rules.DurableDeliveries && second.Count <= first.Count && limit.After(due) {
-				due = limit
+			// The broker has forgotten the first delivery, so the second has no higher number.
+			between := !e.At.Before(first.At) && !e.At.After(second.At)
+			if between && second.Count <= first.Count && h.mayBeUndone(messageKey{first.Queue, first.Name}, first.At, e.At) {
+				due = later(due, e.At.Add(TrustPeriod))
 			}
 		case e.Process != first.Process:
 		case e.Kind == Suspends:
 			suspended = !e.At.After(second.At)
-		case suspended && e.At.After(due): // a process can cancel nothing until it runs again
-			due = e.At
+		case suspended: // a process can cancel nothing until it runs again
+			due = later(due, e.At)
 		}
 	}
 	return due

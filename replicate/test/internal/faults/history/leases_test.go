@@ -1,39 +1,27 @@
 package history
 
 import (
-	"strings"
 	"testing"
-	"time"
 
-	"github.com/stretchr/testify/require"
+	"github.com/stretchr/testify/assert"
 )
 
-// Goal: two handlers with one job are found, unless the manual allows them. Method: small histories, with an event every two seconds.
+// Goal: two handlers with one job are found, unless the manual allows them. Method: small histories; excuses_test.go has more.
 
 func TestOverlappingHandlersAreFound(t *testing.T) {
-	const idle = "3 log - 0;3 log - 0;"
-	for _, c := range []struct {
-		name, history  string
-		cluster, wrong bool
-	}{
-		{name: "cancelled first", history: "1 starts t/a 1;1 loses t/a 1;2 starts t/a 2"},
-		{name: "killed first", history: "1 starts t/a 1;1 ended - 0;2 starts t/a 2"},
-		{name: "two jobs", history: "1 starts t/a 1;2 starts t/b 1"},
-		{name: "cancelled late", history: "1 starts t/a 1;2 starts t/a 2;1 loses t/a 1", wrong: true},
-		{name: "completed late", history: "1 starts t/a 1;2 starts t/a 2;1 completes t/a 1", wrong: true},
-		{name: "never cancelled", history: "1 starts t/a 1;2 starts t/a 2", wrong: true},
-		{name: "suspended", history: "1 starts t/a 1;1 suspends - 0;2 starts t/a 2;1 loses t/a 1;1 resumes - 0"},
-		{name: "late after it", history: "1 starts t/a 1;1 suspends - 0;2 starts t/a 2;1 resumes - 0;1 loses t/a 1", wrong: true},
-		{name: "suspended later", history: "1 starts t/a 1;2 starts t/a 2;1 suspends - 0;1 loses t/a 1;1 resumes - 0", wrong: true},
-		{name: "another is suspended", history: "1 starts t/a 1;3 suspends - 0;2 starts t/a 2;1 loses t/a 1;3 resumes - 0", wrong: true},
-		{name: "undone", history: "1 starts t/a 1;3 power-fails - 0;2 starts t/a 1;1 loses t/a 1"},
-		{name: "undone in a cluster", history: "1 starts t/a 1;3 power-fails - 0;2 starts t/a 1;1 loses t/a 1", cluster: true, wrong: true},
-		{name: "not undone", history: "1 starts t/a 1;3 power-fails - 0;2 starts t/a 2;1 loses t/a 1", wrong: true},
-		{name: "undone, and late", history: "1 starts t/a 1;3 power-fails - 0;2 starts t/a 1;" + idle + "1 loses t/a 1", wrong: true},
+	const first, powerCut = "1 delivers q/a 1 0 4;4 starts q/a 1;", "1 ended;1 power-fails;"
+	for _, c := range []struct{ want, history string }{
+		{"", "4 loses q/a 1;5 starts q/a 2"},
+		{"", "5 starts q/b 1"},
+		{"I34", "5 starts q/a 2;4 completes q/a 1"},
+		{"I34", "5 starts q/a 2"},
+		{"I34", "4 suspends;5 starts q/a 2;4 resumes;4 loses q/a 1"},
+		{"I34", "5 starts q/a 2;4 suspends;4 loses q/a 1;4 resumes"},
+		{"I34", powerCut + "5 starts q/a 2;4 loses q/a 1"},
+		{"I34", powerCut + "5 starts q/a 1;+6s;4 loses q/a 1"},
 	} {
 		var r Result
-		rules := Rules{DurableDeliveries: c.cluster, Leases: LeaseRules{Trust: 5 * time.Second, Slack: time.Second}}
-		checkLeases(&r, parse(t, c.history), rules)
-		require.Equal(t, c.wrong, strings.HasPrefix(strings.Join(r.Wrong, ""), "I34 "), c.name)
+		checkLeases(&r, newRecord(parse(t, Single, first+c.history), testRules))
+		assert.Equal(t, c.want, named(r.Findings), c.history)
 	}
 }

@@ -3,6 +3,7 @@ package history
 import (
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -28,18 +29,16 @@ const noticeLimit = 2 * time.Second
 // Ledger follows transient messages, and all messages for exclusive queues. What a crash excuses depends on its moment, so a ledger is
 // settled after each fault. It takes the events of different processes in any order.
 type Ledger struct {
-	// Settled counts the arrivals that were judged, Lost the messages that were rightly lost, and Ends the exclusive queues that have ended.
-	Settled, Lost, Ends int
-
 	found    Result
 	queues   map[string]*inbox
 	messages map[string]*posting // by name
 	pending  []*posting          // confirmed, and not settled yet
 	notFound []Event             // the publishes that have not found an exclusive queue, until that has ended
 	closes   map[int]bool        // by process: whether its shutdown has reported lost messages
-	ends     map[int]bool        // by process
+	ends     map[int]time.Time   // by process
 	moves    map[int][]time.Time // by process: when that client may have changed its server
-	crashed  time.Time           // when a process has last crashed, or reported such a loss
+	servers  map[int][]int       // by client: the processes to which it has connected
+	runsOn   map[netip.Addr]int  // the last process of each machine
 	revivals [][2]time.Time      // from the loss of a majority until its queues were revived
 }
 
@@ -58,11 +57,32 @@ type inbox struct {
 
 func (q *inbox) exclusive() bool { return q.listens.Kind == Listens }
 
-// NewLedger returns a ledger that knows one replicated queue, which is bound to an exchange.
-func NewLedger(queue, exchange string) *Ledger {
-	l := &Ledger{messages: map[string]*posting{}, closes: map[int]bool{}, ends: map[int]bool{}, moves: map[int][]time.Time{}}
-	l.queues = map[string]*inbox{queue: {listens: Event{Name: exchange}, byStream: map[string][]Event{}}}
-	return l
+// The replicated queue that a Ledger follows, and the exchange to which it is bound.
+const (
+	Archive = "archive"
+	Notices = "notices"
+)
+
+// NewLedger returns an empty ledger.
+func NewLedger() *Ledger {
+	return &Ledger{
+		queues:   map[string]*inbox{Archive: {listens: Event{Name: Notices}, byStream: map[string][]Event{}}},
+		messages: map[string]*posting{}, closes: map[int]bool{}, ends: map[int]time.Time{}, moves: map[int][]time.Time{},
+		servers: map[int][]int{}, runsOn: map[netip.Addr]int{},
+	}
+}
+
+// checkLedger settles a ledger whenever the director has.
+func checkLedger(r *Result, events []Event) {
+	l := NewLedger()
+	for _, e := range events {
+		l.Add(e)
+		if e.Kind == Settled {
+			r.Findings = append(r.Findings, l.Settle(e.began())...)
+		}
+	}
+	r.Findings = append(r.Findings, l.found.Findings...)
+	r.Arrivals = l.found.Arrivals
 }
 
 // Add takes the next event.
@@ -85,13 +105,16 @@ func (l *Ledger) Add(e Event) {
 		l.end(l.queues[e.Queue], e.At)
 	case Reconnects:
 		l.moves[e.Process] = append(l.moves[e.Process], e.At)
+	case Runs:
+		l.runsOn[e.IP] = e.Process
+	case Connects:
+		l.servers[e.Process] = append(l.servers[e.Process], l.runsOn[e.To])
+	case Revived:
+		l.revivals = append(l.revivals, [2]time.Time{e.began(), e.At})
 	case Closed:
 		l.closes[e.Process] = strings.Contains(e.Text, "transient")
 	case Ended:
-		l.ends[e.Process] = true
-		if reported, closed := l.closes[e.Process]; reported || !closed {
-			l.crashed = e.At
-		}
+		l.ends[e.Process] = e.At
 		for _, q := range l.queues {
 			if q.exclusive() && q.listens.Process == e.Process {
 				l.end(q, e.At)
@@ -100,9 +123,6 @@ func (l *Ledger) Add(e Event) {
 	}
 }
 
-// Revived says that some queues had no majority in a stretch of time, which a revival has ended.
-func (l *Ledger) Revived(from, to time.Time) { l.revivals = append(l.revivals, [2]time.Time{from, to}) }
-
 func (l *Ledger) duringRevival(m *posting) bool {
 	return slices.ContainsFunc(l.revivals, func(r [2]time.Time) bool { return !m.confirmed.Before(r[0]) && !m.sends.At.After(r[1]) })
 }
@@ -110,7 +130,6 @@ func (l *Ledger) duringRevival(m *posting) bool {
 func (l *Ledger) end(q *inbox, at time.Time) {
 	if q.ended.IsZero() {
 		q.ended = at
-		l.Ends++
 	}
 }
 
@@ -140,9 +159,9 @@ func (l *Ledger) Listening(process int) (n int) {
 	return n
 }
 
-// Settle judges the messages that were confirmed before a moment. It returns the findings that are final, and those that an arrival or the
-// end of a queue can still remove. Call it again until there are none of the latter, or their time is up.
-func (l *Ledger) Settle(before time.Time) (wrong, owed []string) {
+// Settle judges the messages that were confirmed before a moment. It returns the findings that an arrival or the end of a queue can still
+// remove. Call it again until there are none, or their time is up.
+func (l *Ledger) Settle(before time.Time) (owed []Finding) {
 	names := slices.Sorted(maps.Keys(l.queues))
 	var open Result
 	l.pending = slices.DeleteFunc(l.pending, func(m *posting) bool {
@@ -150,26 +169,16 @@ func (l *Ledger) Settle(before time.Time) (wrong, owed []string) {
 			return false
 		}
 		var owing Result
-		arrived, lost := 0, 0
 		for _, name := range names {
-			switch q := l.queues[name]; {
-			case !m.reaches(name, q):
-			case l.judge(&owing, m, name):
-				arrived++
-			default:
-				lost++
+			if m.reaches(name, l.queues[name]) {
+				l.judge(&owing, m, name)
 			}
 		}
-		open.Wrong = append(open.Wrong, owing.Wrong...)
-		if len(owing.Wrong) > 0 {
-			return false
-		}
-		l.Settled += arrived
-		l.Lost += lost
-		return true
+		open.Findings = append(open.Findings, owing.Findings...)
+		return len(owing.Findings) == 0
 	})
 	l.settleNotFound(&open, before)
-	return l.found.Wrong, open.Wrong
+	return open.Findings
 }
 
 // settleNotFound demands the end of each exclusive queue that a publish has not found. Its reader may learn of that end later.
@@ -190,8 +199,8 @@ func (m *posting) reaches(name string, q *inbox) bool {
 	return m.sends.Queue == name || bound && (q.ended.IsZero() || m.sends.At.Before(q.ended))
 }
 
-// judge reports whether a message has arrived in a queue.
-func (l *Ledger) judge(owing *Result, m *posting, queue string) bool {
+// judge looks for a message in a queue.
+func (l *Ledger) judge(owing *Result, m *posting, queue string) {
 	q := l.queues[queue]
 	stream, number := splitName(m.sends.Name)
 	var copies []Event
@@ -213,13 +222,14 @@ func (l *Ledger) judge(owing *Result, m *posting, queue string) bool {
 		l.found.wrongf(54, about, "has come %d times", len(copies))
 	case len(copies) > 0 && overtaker.Kind != "":
 		l.found.wrongf(54, about, "has come behind %s", overtaker.Name)
-	case len(copies) > 0 || l.excused(m, q, overtaker):
+	case len(copies) > 0:
+		l.found.Arrivals++
+	case l.excused(m, q, overtaker):
 	case q.exclusive():
 		owing.wrongf(52, about, "was confirmed and is missing, and the queue of member %d has lived on%s", q.listens.Member, past(overtaker))
 	default:
 		owing.wrongf(53, about, "was confirmed, and is lost%s", past(overtaker))
 	}
-	return len(copies) > 0
 }
 
 // precedes reports whether a message must arrive before a later one of its stream. Transient messages of a client do so only while it
@@ -254,10 +264,13 @@ func (l *Ledger) excused(m *posting, q *inbox, overtaker Event) bool {
 		return false
 	case !q.exclusive() && l.duringRevival(m):
 		return true
-	case m.sends.Count == ByClient: // the history does not say which node has served it
-		return l.crashed.After(m.sends.At)
+	case m.sends.Count == ByClient:
+		return slices.ContainsFunc(l.servers[m.sends.Process], func(server int) bool {
+			reported, closed := l.closes[server]
+			return l.ends[server].After(m.sends.At) && (reported || !closed)
+		})
 	case closed:
 		return reported
 	}
-	return l.ends[m.sends.Process] && !gap // messages keep their order, so a crash loses only the last ones
+	return !l.ends[m.sends.Process].IsZero() && !gap // messages keep their order, so a crash loses only the last ones
 }

@@ -63,7 +63,20 @@ func BecomeProcess() {
 		Emit: func(out app.Output) { write(line{Output: out}) },
 		Exit: func(exit app.Exit) { write(line{Exit: &exit}) },
 	}
+	go reportStalls(args, env.Emit) // ends with the process
 	env.Exit(app.Run(context.Background(), args, env, orders))
+}
+
+// reportStalls reports when this process has got no CPU for so long that it may have lost its lease.
+func reportStalls(args app.Args, emit func(app.Output)) {
+	for !args.Plan.Measures {
+		e := history.Event{At: time.Now(), Process: args.Process, Member: args.Member, Kind: history.Stalls}
+		<-time.After(history.Lease / 40)
+		if took := time.Since(e.At); took > history.Lease/4 {
+			e.Count = int(took.Milliseconds())
+			emit(app.Output{Event: &e})
+		}
+	}
 }
 
 // RealProcess is a process of Namespaces.
