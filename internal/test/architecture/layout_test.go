@@ -310,10 +310,10 @@ var layout = map[string]struct {
 	}},
 	// A module of its own: it needs the clients of the peers that we compare with.
 	"bench/peers": {below: true, imports: []string{".", "admin", "durable", "flow", "outbox", "remote", "amqp", "replicate", "bench", "*"}},
-	// The fault harness asks the backend whether its process has opened a shared directory itself.
+	// The fault harness asks the backend whether its process has opened a shared directory itself, and who holds a message.
 	"replicate/test/internal/faults": {below: true, imports: []string{
 		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/test/flowtest", "flow",
-		"durable", "internal/offsite", "internal/test/buckettest", "*", "internal/logapi",
+		"durable", "internal/offsite", "internal/test/buckettest", "*", "internal/logapi", "internal/model",
 	}},
 	// Users' tests import it, so it brings no test library with it.
 	"replicate/replicatetest":           {tests: testModules, imports: []string{".", "replicate"}},

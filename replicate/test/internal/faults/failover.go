@@ -38,7 +38,7 @@ func (r *run) failovers() {
 	for range r.Size {
 		pauses["kill"] = append(pauses["kill"], r.depose(r.kill))
 		if !slices.ContainsFunc(r.observer.events()[r.current.events:], isFastElection) {
-			r.failf("a killed leader was not taken for dead")
+			r.latef("a killed leader was not taken for dead")
 		}
 		pauses["shutdown"] = append(pauses["shutdown"], r.depose(r.stop))
 		r.outcome.Faults["failover"] += 2

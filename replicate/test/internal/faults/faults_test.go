@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 	status := m.Run()
 	if all, unclear := launched.Load(), inconclusive.Load(); all > 0 {
 		fmt.Printf("%d of %d fault runs were inconclusive\n", unclear, all)
-		if tooManyInconclusive(unclear, all) {
+		if 100*unclear > 2*all {
 			fmt.Println("FAIL: that is more than 2 %")
 			status = 1
 		}
@@ -52,8 +52,6 @@ func TestMain(m *testing.M) {
 
 // These count the runs of all tests.
 var launched, inconclusive atomic.Int64
-
-func tooManyInconclusive(unclear, all int64) bool { return 100*unclear > 2*all }
 
 func thisProgram(t *testing.T) string {
 	program, err := os.Executable()

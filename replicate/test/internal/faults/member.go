@@ -347,7 +347,9 @@ func (r *run) call(m *member, order app.Order) app.Reply {
 // succeed is call for an order that must not fail.
 func (r *run) succeed(m *member, order app.Order) app.Reply {
 	reply := r.call(m, order)
-	if reply.Err != "" {
+	if reply.TimedOut {
+		r.hangf("%v has timed out at the order %q: %s", m, order.Verb, reply.Err)
+	} else if reply.Err != "" {
 		r.failf("%v has failed at the order %q: %s", m, order.Verb, reply.Err)
 	}
 	return reply

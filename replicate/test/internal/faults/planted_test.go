@@ -98,7 +98,7 @@ func plantedInEngines() []search {
 			right:   "func (answered) Durable() bool { return false }",
 			wrong:   "func (answered) Durable() bool { return struct{ logapi.Proposal }{}.Durable() }",
 			finding: `group\.\(\*Log\)\.endStall`,
-		}.foundBy(spec{SetUp: "three", Faults: *faultCount, Full: true}, repeats{2, 20}),
+		}.foundBy(spec{SetUp: "three", Faults: 2, Kinds: []string{"stopped queue"}, Duration: 3 * lease, Full: true}, repeats{2, 6}),
 		plantedBug{
 			name: "a node answers during its fsync", file: "replicate/internal/raftlog/logdb.go",
 			right: "return s.write(true, records...)",

@@ -203,7 +203,7 @@ func (r *run) hungDisk() {
 			r.failf("I41: %v passes a probe with a disk that hangs", w.victim)
 		}
 		if r.has(joined) {
-			r.succeed(w.victim, app.Order{Verb: app.ReserveStop, Timeout: lease})
+			r.succeed(w.victim, app.Order{Verb: app.ReserveStop, Timeout: r.limit(lease)})
 		}
 		w.lastAndGo()
 		if len(r.outcome.Faults) > 0 && r.oneIn(2) {

@@ -96,6 +96,7 @@ type Reply struct {
 	ID       int
 	Err      string  `json:",omitzero"`
 	DiskFull bool    `json:",omitzero"` // the error matches ErrDiskFull
+	TimedOut bool    `json:",omitzero"` // the order has failed at its timeout
 	Count    int     `json:",omitzero"`
 	Status   *Status `json:",omitzero"`
 
@@ -163,6 +164,7 @@ func (a *app) answer(ctx context.Context, order Order) {
 	}
 	reply.Err = errorText(err)
 	reply.DiskFull = errors.Is(err, bourse.ErrDiskFull)
+	reply.TimedOut = err != nil && ctx.Err() != nil
 	a.env.Emit(Output{Reply: &reply})
 }
 
