@@ -60,7 +60,7 @@ func plantedInOutages() []search {
 		}.foundBy(loopsIn("fixed", 0, "no inodes"), repeats{1, 2}),
 		plantedBug{
 			name: "the failure of a node is no ErrStorage", file: "replicate/internal/crash/handler.go",
-			right: "%w: the node has failed", wrong: "%v: the node has failed", finding: `.*the node has failed.*`,
+			right: "%w: the node has failed: %w", wrong: "%v: the node has failed: %v", finding: `.*the node has failed.*`,
 		}.foundBy(corruptions, repeats{1, 4}),
 	}
 }

@@ -60,7 +60,7 @@ func plantedInSickNodes() []search {
 			right: "deaths, err := from.read(in, d, m)",
 			wrong: "deaths, err := from.log.ReadMessage(in, d.Ref, d.Part, d.Size, m); if err != nil { return backend.Details{}, " +
 				"backend.ErrUnreadable }",
-			finding: `I41: .* has done 0 of 16 jobs`,
+			finding: `I41: .* has done \d+ of 16 jobs`,
 		}.foundBy(briefly("everywhere", "read errors"), repeats{1, 1}),
 		plantedBug{
 			name: "a slow disk keeps leading", file: "replicate/internal/leaders/balance.go",

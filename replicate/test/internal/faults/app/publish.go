@@ -232,10 +232,12 @@ func (a *app) fill(ctx context.Context, order Order) (stored int, failure error)
 		stored += size - len(open)
 		if len(open) == 0 {
 			refusals = 0
-		} else if errors.Is(failure, bourse.ErrDiskFull) || errors.Is(failure, bourse.ErrMemoryFull) {
-			refusals++
-			sleep(ctx, retryPause)
+			continue
 		}
+		if errors.Is(failure, bourse.ErrDiskFull) || errors.Is(failure, bourse.ErrMemoryFull) {
+			refusals++
+		}
+		sleep(ctx, retryPause)
 	}
 	return stored, failure
 }
