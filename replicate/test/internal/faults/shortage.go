@@ -24,7 +24,9 @@ func (r *run) deprive(of world.Resource) {
 		resume := r.holdReplicas()
 		r.current.stats = r.survey(r.brokers()[0])
 		victims := r.brokers()
-		if r.oneIn(2) {
+		if r.setUp.role == app.Shared {
+			victims = []*member{r.owner()}
+		} else if r.oneIn(2) {
 			victims = []*member{r.strike(r.anyBroker())}
 		}
 		release := r.hinder(victims...)
@@ -77,7 +79,7 @@ func (r *run) checkDeprived(victims []*member) {
 		}
 	}
 	r.awaitProblem("out_of_files", filter(victims, r.storesBacklog)...)
-	if others := without(r.brokers(), victims...); len(others) > 0 && !r.has(placed) {
+	if others := without(r.brokers(), victims...); r.has(cluster) && !r.has(placed) {
 		r.awaitService(others, time.Now())
 	}
 }
