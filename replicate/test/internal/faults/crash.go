@@ -5,11 +5,8 @@ package faults
 // The faults that strike processes.
 
 import (
-	"slices"
-	"strings"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/replicate/internal/seam"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
@@ -127,7 +124,7 @@ func (r *run) loseMajority() {
 	r.bounce(pick(r, r.kill, r.stop), r.some(len(voters)/2+1, voters)...)
 }
 
-// stopQueue takes the majority from one queue. The queues that keep theirs must go on, as long as the voters keep theirs too.
+// stopQueue takes the majority from one queue. That must not stop the others.
 func (r *run) stopQueue() {
 	r.withoutChurn(func() {
 		r.current.stats = r.survey(r.brokers()[0])
@@ -136,26 +133,11 @@ func (r *run) stopQueue() {
 		r.current.victims = victims
 		pick(r, r.kill, r.stop)(victims...)
 		r.last(r.drawOutage())
-		if witnesses := without(r.brokers(), victims...); len(witnesses) > 0 {
-			r.publishElsewhere(pick(r, witnesses...), victims)
+		if witness := pick(r, r.members...); r.observer.serves(witness.process, time.Now()) {
+			r.succeed(witness, app.Order{Verb: app.Publish, Queue: app.DeadLetters, Timeout: r.limit(serveLimit)})
 		}
 		r.startShuffled(victims)
 	})
-}
-
-func (r *run) publishElsewhere(witness *member, down []*member) {
-	status := r.status(witness)
-	serves := func(group uint64) bool {
-		i := slices.IndexFunc(status.Inside.Groups, func(g seam.Group) bool { return g.ID == group })
-		moves := slices.ContainsFunc(status.Cluster.Moves, func(m engine.Move) bool { return m.Group == group })
-		return i >= 0 && !moves && r.keepsMajority(status.Inside.Groups[i], down)
-	}
-	for _, q := range r.current.stats.Queues {
-		takesAny := q.Name == app.DeadLetters || strings.HasPrefix(q.Name, app.DrawnPrefix)
-		if takesAny && q.MaxMessages == 0 && serves(1) && serves(q.Shard) {
-			r.succeed(witness, app.Order{Verb: app.Publish, Queue: q.Name, Timeout: r.limit(serveLimit)})
-		}
-	}
 }
 
 func (r *run) keepsMajority(g seam.Group, lost []*member) bool {

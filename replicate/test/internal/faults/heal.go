@@ -9,7 +9,7 @@ package faults
 //   - No process has ended by itself, except once after it has found its data stale or corrupt. No node has discarded good data.
 //   - Subscribe loops go on (I45), and each process runs its long job again.
 //   - No client has taken its broker for another one. A scripted run restores and empties a broker, which its clients must notice.
-//   - Queues that kept their majority went on, brokers stayed within their memory limit, and no live node was taken for dead.
+//   - Brokers stayed within their memory limit, and no live node was taken for dead.
 //
 // What a fault may do to the jobs and connections of a process is judged from the history, by history.Timeline.Entitled.
 

@@ -183,7 +183,8 @@ func (r *run) trap(m *member, silent bool) {
 	trap := app.Trap{Bytes: r.random.IntN(3000), Incoming: r.oneIn(2), Silent: silent}
 	r.sayf("a trap for %v: %+v", m, trap)
 	if r.has(cluster) { // it may move to another node, and its exclusive queues do not move with it
-		r.hinder(m)()
+		release := r.hinder(m)
+		release()
 	}
 	sprung := r.send(m, app.Order{Verb: app.SetTrap, Trap: trap})
 	r.until("the trap has sprung", settleLimit, func() bool {

@@ -40,7 +40,7 @@ func (r *run) settleLoops() {
 	const spare = 8 // keeps a buffer full for so many seconds
 	since, consumers := time.Now(), r.workers()
 	backlog := len(consumers) * (cmp.Or(r.plan.Loops.SlowPrefetch, app.DefaultPrefetch) + spare)
-	topUp := app.Order{Verb: app.TopUpSlowLoop, Queue: app.SlowLoop, Count: backlog}
+	topUp := app.Order{Verb: app.TopUpSlowLoop, Count: backlog}
 	r.until("the slow loop has a backlog", settleLimit, func() bool { return r.call(consumers[0], topUp).Err == "" })
 	for _, m := range consumers {
 		r.until(fmt.Sprint("I45: the slow loop of ", m, " goes on"), serveLimit, func() bool {

@@ -102,13 +102,13 @@ func (a *app) judgeLoopEnd(ctx context.Context, queue string, err error) {
 	}
 }
 
-// topUpSlowLoop publishes until order.Queue has order.Count messages.
+// topUpSlowLoop publishes until SlowLoop has order.Count messages.
 func (a *app) topUpSlowLoop(ctx context.Context, order Order) error {
-	stats, err := a.broker.CurrentStats(ctx, order.Queue)
+	stats, err := a.broker.CurrentStats(ctx, SlowLoop)
 	if err != nil {
 		return err
 	}
-	s := stream{name: fmt.Sprint(order.Queue, ".", order.ID), method: Batch, targets: []string{order.Queue}}
+	s := stream{name: fmt.Sprint(SlowLoop, ".", order.ID), method: Batch, targets: []string{SlowLoop}}
 	var all []*publication
 	for number := stats.Ready + stats.Unacked; number < order.Count; number++ {
 		p := a.compose(s, number)

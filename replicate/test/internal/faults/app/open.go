@@ -169,10 +169,10 @@ func (a *app) connect(ctx context.Context, address string) (conn net.Conn, err e
 func peerOf(conn net.Conn) netip.AddrPort { return netip.MustParseAddrPort(conn.RemoteAddr().String()) }
 
 func (a *app) share(ctx context.Context, opts bourse.Options) (err error) {
+	a.emit(history.Event{Kind: history.Dials, Name: fmt.Sprint(os.Getpid())}) // it has no token
 	opts.Dir = a.Dir
 	opts.DirWait = time.Hour
-	a.emit(history.Event{Kind: history.Dials, Name: fmt.Sprint(os.Getpid())}) // it has no token
-	opts.Preallocate = 1 << 20                                                // a short log makes checkpoints frequent, which must keep the stamps of publishes
+	opts.Preallocate = 1 << 20 // a short log makes checkpoints frequent, which must keep the stamps of publishes
 	a.broker, err = remote.Share(ctx, opts)
 	if err == nil && !backend.PartsOf(a.broker).Backend.Traits().Resumes {
 		a.emit(history.Event{Kind: history.Owns})

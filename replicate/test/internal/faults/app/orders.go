@@ -72,7 +72,7 @@ const (
 
 	EnqueueUserJobs Verb = "enqueue user jobs" // to Queue: one of the kind Step, if that is set, and Count sound ones
 
-	TopUpSlowLoop  Verb = "top up slow loop" // until Queue has Count messages
+	TopUpSlowLoop  Verb = "top up slow loop" // until it has Count messages
 	CountConsumers Verb = "count consumers"  // Reply.Count is the number of those of Queue
 
 	ReserveStop Verb = "reserve stop" // as a preStop hook does
@@ -272,11 +272,6 @@ func (a *app) publishOne(ctx context.Context, order Order) error {
 	}
 	p := &publication{Message: m, name: fmt.Sprint(a.Process, "-", order.ID), queues: []string{order.Queue}}
 	p.Body = bodyOf(p.name)
-	for _, q := range a.Plan.Queues {
-		if q.Name == order.Queue {
-			p.Delay = q.Delay
-		}
-	}
 	a.emitFor(p, history.Tried, "")
 	_, err := a.attempt(ctx, stream{method: Enqueue, targets: p.queues}, []*publication{p})
 	return err
