@@ -3,7 +3,7 @@ module github.com/boursemq/bourse/otelbourse
 go 1.26.0
 
 require (
-	github.com/boursemq/bourse v0.0.0-20270109064624-5e37f2b34305
+	github.com/boursemq/bourse v0.0.0-20270109165019-f010f719469a
 	github.com/stretchr/testify v1.12.1
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/sdk v1.48.0

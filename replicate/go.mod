@@ -3,7 +3,7 @@ module github.com/boursemq/bourse/replicate
 go 1.26.0
 
 require (
-	github.com/boursemq/bourse v0.0.0-20270109064624-5e37f2b34305
+	github.com/boursemq/bourse v0.0.0-20270109165019-f010f719469a
 	github.com/cockroachdb/pebble v0.0.0-20221207173255-0f086d933dac
 	github.com/lni/dragonboat/v4 v4.0.0-20250723143628-076c7f6497dc
 	github.com/lni/goutils v1.4.0

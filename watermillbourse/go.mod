@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/boursemq/bourse v0.0.0-20270109064624-5e37f2b34305
+	github.com/boursemq/bourse v0.0.0-20270109165019-f010f719469a
 	github.com/stretchr/testify v1.12.1
 )
 
