@@ -19,7 +19,7 @@ const (
 	NoteOffer     = 2 // a call from the leader
 	NoteWilling   = 3 // the answer of a node that is willing to lead
 	NoteUnwilling = 4 // the answer of any other node
-	NoteServing   = 5 // precedes the answer of a leader that has been serving the group; older releases ignore it
+	NoteServing   = 5 // precedes the answer of a leader that has been serving the group; a4fbc666 ignores it
 
 	noteBytes = HeaderBytes + 17
 )

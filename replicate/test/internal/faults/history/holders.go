@@ -156,7 +156,7 @@ var (
 )
 
 // SuspectsDelay returns how long the suspects of a queue may wait by now, and with them the messages behind them. A message is a suspect
-// if its last holders have crashed. It is 0 if the queue has none.
+// once it has been lost with two holders. The result is 0 if the queue has no suspect.
 func SuspectsDelay(events []Event, rules Rules, queue string) (longest time.Duration) {
 	suspects := newRecord(events, rules).suspects()
 	for key, crashes := range suspects {
