@@ -24,7 +24,9 @@ func TestLookupsReadNoBacklog(t *testing.T) {
 	const backlog, cheap = 1000, 50
 	b := brokertest.Open(t, bourse.Options{}, bourse.Queue{Name: "q", Priorities: 32})
 	brokertest.Backlog(t, b, backlog, bourse.Message{}, "q")
+	var rejected uint64
 	rejectNext := func() {
+		rejected++
 		d, err := b.Get(ctx, "q")
 		require.NoError(t, err)
 		require.NoError(t, d.Reject("no"))
@@ -48,7 +50,10 @@ func TestLookupsReadNoBacklog(t *testing.T) {
 		if state == "dead" {
 			rejectNext()
 		}
-		testenv.Until(t, func() bool { return brokertest.Stats(t, b, "q").Dying == 0 }, "the dead letters")
+		testenv.Until(t, func() bool {
+			s := brokertest.Stats(t, b, "q")
+			return s.Dead == rejected && s.Dying == 0
+		}, "the dead letters")
 		_, err := b.Job(ctx, "q", "unknown") // both indexes are up to date now
 		require.ErrorIs(t, err, bourse.ErrNotFound)
 		reads.Store(0)

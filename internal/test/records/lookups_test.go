@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -112,6 +113,7 @@ func TestIndexGivesWayToPublishers(t *testing.T) {
 		brokertest.Bubble(t, opts, []bourse.Declaration{bourse.Queue{Name: "q"}}, func(t *testing.T, b *bourse.Broker) {
 			publishNumbered(t, b, 0, n, nil)
 			if lookUp {
+				synctest.Wait() // the room of a publish is freed after its confirm
 				before := inspect.Stats(t, b).Memory.Used
 				readsOfJob(t, b, "0")
 				require.EqualValues(t, before+20*n, inspect.Stats(t, b).Memory.Used)
