@@ -7,6 +7,8 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"os"
+	"os/signal"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -41,6 +43,8 @@ func TestBench(t *testing.T) {
 }
 
 func TestBenchKeepsItsRate(t *testing.T) {
+	_, stop := signal.NotifyContext(ctx, os.Interrupt) // the first call in a process must not be in a bubble
+	stop()
 	synctest.Test(t, func(t *testing.T) {
 		m := benched(t, "-durability memory -rate 100 -publishers 2 -duration 2995ms")
 		require.Equal(t, []any{int64(300), int64(300), "duration"}, []any{m.Confirmed, m.Consumed, m.Ended})
