@@ -5,6 +5,8 @@ package faults
 // The faults that strike processes.
 
 import (
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/boursemq/bourse/remote"
@@ -24,7 +26,7 @@ func (r *run) bounce(end func(...*member), members ...*member) {
 
 func (r *run) killOne()    { r.bounce(r.kill, r.anyMember()) }
 func (r *run) killLeader() { r.bounce(r.kill, r.anyLeader()) }
-func (r *run) killZone()   { r.bounce(r.kill, r.anyZone()...) }
+func (r *run) killZone()   { r.bounce(r.kill, r.outvote(r.anyZone())...) }
 
 func (r *run) killAll() {
 	r.kill(r.brokers()...)
@@ -133,11 +135,36 @@ func (r *run) stopQueue() {
 		r.current.victims = victims
 		pick(r, r.kill, r.stop)(victims...)
 		r.last(r.drawOutage())
-		if witness := pick(r, r.members...); r.observer.serves(witness.process, time.Now()) {
-			r.succeed(witness, app.Order{Verb: app.Publish, Queue: app.DeadLetters, Timeout: r.limit(serveLimit)})
+		if witnesses := without(r.brokers(), victims...); len(witnesses) > 0 {
+			r.publishElsewhere(pick(r, witnesses...), victims)
 		}
 		r.startShuffled(victims)
 	})
+}
+
+// publishElsewhere tries each queue without a length limit whose group has a majority, and is not moving.
+func (r *run) publishElsewhere(witness *member, down []*member) {
+	status := r.status(witness)
+	groups := filter(status.Inside.Groups, func(g seam.Group) bool { return r.keepsMajority(g, down) && len(status.Cluster.Moves) == 0 })
+	votes := func(id uint64) bool {
+		return slices.ContainsFunc(groups, func(g seam.Group) bool { return g.ID == id })
+	}
+	for _, q := range r.current.stats.Queues {
+		if (q.Name == app.DeadLetters || strings.HasPrefix(q.Name, app.DrawnPrefix)) && q.MaxMessages == 0 && votes(1) && votes(q.Shard) {
+			r.succeed(witness, app.Order{Verb: app.Publish, Queue: q.Name, Timeout: r.limit(serveLimit)})
+		}
+	}
+}
+
+// outvote returns the victims of a fault that is about to begin. If the groups can do without them all, the history learns of that.
+func (r *run) outvote(victims []*member) []*member {
+	status := r.status(r.brokers()[0])
+	bears := func(g seam.Group) bool { return len(g.Voters) == 1 || r.keepsMajority(g, victims) }
+	if len(victims) > 1 && r.has(joined) && !r.churns && len(status.Cluster.Moves) == 0 && every(status.Inside.Groups, bears) {
+		r.note(history.Outvoted, victims...)
+		r.outcome.Figures["outvoted minorities"]++
+	}
+	return victims
 }
 
 func (r *run) keepsMajority(g seam.Group, lost []*member) bool {

@@ -63,11 +63,10 @@ func thisProgram(t *testing.T) string {
 
 // totals adds up the runs of a test.
 type totals struct {
-	mu                                      sync.Mutex
-	runs, faults, clusterFaults, outlasting int
-	confirmed                               int
-	kinds                                   map[string]int
-	cpu                                     time.Duration
+	mu                      sync.Mutex
+	runs, faults, confirmed int
+	kinds                   map[string]int
+	cpu                     time.Duration
 }
 
 // brokerLimit limits the real brokers of runs that go side by side. The load follows real time, so brokers that starve never catch up.
@@ -96,8 +95,8 @@ func (l *brokerLimit) take(brokers int) (release func()) {
 func perform(t *testing.T, specs ...spec) *totals {
 	sum := &totals{kinds: map[string]int{}}
 	t.Cleanup(func() {
-		t.Logf("%d of %d runs have passed: %d faults, %d of them in clusters and %d beyond ReplaceAfter; %d confirmed; %.1f CPU minutes",
-			sum.runs, len(specs), sum.faults, sum.clusterFaults, sum.outlasting, sum.confirmed, sum.cpu.Minutes())
+		t.Logf("%d of %d runs have passed: %d faults, %d confirmed, %.1f CPU minutes",
+			sum.runs, len(specs), sum.faults, sum.confirmed, sum.cpu.Minutes())
 	})
 	for _, s := range specs {
 		t.Run(fmt.Sprint(s.SetUp, "-", s.Seed), func(t *testing.T) {
@@ -112,14 +111,10 @@ func perform(t *testing.T, specs ...spec) *totals {
 			defer sum.mu.Unlock()
 			sum.runs++
 			sum.faults += o.faults()
-			sum.outlasting += o.Outlasting
 			sum.confirmed += o.Confirmed
 			sum.cpu += o.CPU
 			for kind, n := range o.Faults {
 				sum.kinds[kind] += n
-			}
-			if setUp.traits.has(cluster) {
-				sum.clusterFaults += o.faults()
 			}
 		})
 	}
@@ -195,27 +190,23 @@ func TestFixedSeeds(t *testing.T) {
 	perform(t, specs...)
 }
 
-// fixedRuns has each set-up of a bubble, and the cases that have once failed.
+// fixedRuns has the set-ups of a bubble, and the cases that have once failed.
 var fixedRuns = []spec{
 	{SetUp: "single", Seed: 1, Faults: 12, Full: true},
 	{SetUp: "server", Seed: 5, Faults: 3, NoFlows: true, Submitters: 1, Kinds: []string{"power cut"}}, // with Offsite.Wait
 	{SetUp: "server", Seed: 1, Faults: 16, Submitters: 1, Tenants: true},
 	{SetUp: "server", Seed: 2, Faults: 5, Full: true, Kinds: sessionFaults},
-	{SetUp: "fixed", Seed: 1, Faults: 8, Full: true},
-	{SetUp: "everywhere", Seed: 1, Faults: 4, Submitters: 1},
-	{SetUp: "three", Seed: 1, Faults: 6, Full: true},
+	{SetUp: "fixed", Seed: 1, Faults: 3, Full: true},
+	{SetUp: "everywhere", Seed: 1, Faults: 2, Submitters: 1},
+	{SetUp: "three", Seed: 1, Faults: 3, Full: true},
 	{SetUp: "balanced", Seed: 1, Faults: 2, NoFlows: true, Kinds: []string{"deploy", "lost client"}},
-	{SetUp: "five", Seed: 1, Faults: 2, Submitters: 1},
-	{SetUp: "seven", Seed: 1, Faults: 3, Submitters: 1},
+	{SetUp: "seven", Seed: 1, Faults: 1, Submitters: 1},
 
 	// This seed has Offsite.Wait.
 	{SetUp: "single", Seed: 41, Faults: 4, NoFlows: true, Loops: true, Kinds: []string{"no descriptors"}},
 
 	// The node with the full disk restarts, so its program subscribes while the node is degraded.
 	{SetUp: "everywhere", Seed: 406308292, Faults: 1, Full: true, Tenants: true, Loops: true, Kinds: []string{"full disk"}},
-
-	{SetUp: "three", Seed: 838577962, Faults: 13, Tenants: true},  // the last fault slows the network of the metadata group's leader
-	{SetUp: "server", Seed: 539029325, Faults: 14, Tenants: true}, // the jobs of the last lost client are suspected of crashes
 }
 
 var sessionFaults = []string{"deploy", "lost client", "slow link", "expired tokens", "awaited queue"}

@@ -73,7 +73,6 @@ var scenarios = map[string]func(*run){
 type outcome struct {
 	history.Result `json:"-"`
 	Faults         map[string]int // by kind
-	Outlasting     int            // faults that lasted beyond Config.ReplaceAfter
 	FlowSteps      int
 	Took           time.Duration // in the time of its world
 	SlowestHeal    time.Duration // until all processes served again
@@ -154,10 +153,7 @@ func launch(program string, s spec) (o outcome, err error) {
 	}
 	text, err = os.ReadFile(filepath.Join(s.Dir, outcomeFile))
 	o.CPU = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
-	if err != nil {
-		return o, err
-	}
-	if err := json.Unmarshal(text, &o); err != nil {
+	if err := cmp.Or(err, json.Unmarshal(text, &o)); err != nil {
 		return o, err
 	}
 	return o, os.RemoveAll(s.Dir)

@@ -101,6 +101,7 @@ func (r *run) drawDefects(s shape, kinds ...history.Defect) defects {
 func (r *run) breakFor(d time.Duration, broken defects) {
 	r.current.looksDead = refusesSeveral(broken)
 	w := r.newWatch(d)
+	r.outvote(r.current.victims) // the canaries may have new groups
 	restore := r.breakRoutes(broken)
 	w.last()
 	restore()

@@ -126,7 +126,7 @@ func (r *run) cutOneWay() {
 // partition splits the members in two. One of them may reach both sides.
 func (r *run) partition() {
 	all := r.some(len(r.members)-r.random.IntN(2), r.members)
-	r.current.victims = slices.Clone(all[:1+r.random.IntN(len(all)-1)])
+	r.current.victims = slices.Clone(all[:1+r.random.IntN(len(all)/2)])
 	r.breakFor(r.drawDuration(), r.cutsAround(r.current.victims, all))
 }
 

@@ -204,7 +204,6 @@ func (r *run) last(d time.Duration) {
 func (r *run) mayOutlast(d time.Duration) {
 	if d >= r.replaceAfter() && r.has(joined) && len(r.running()) > 0 {
 		r.current.outlasted = true
-		r.outcome.Outlasting++
 	}
 }
 

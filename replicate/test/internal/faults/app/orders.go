@@ -266,7 +266,7 @@ func (a *app) obey(ctx context.Context, order Order, reply *Reply) (err error) {
 }
 
 func (a *app) publishOne(ctx context.Context, order Order) error {
-	m := bourse.Message{RoutingKey: order.Queue, Mandatory: true}
+	m := bourse.Message{RoutingKey: order.Queue, Mandatory: true, Delay: a.Plan.Rules()[order.Queue].Delay}
 	if order.Queue == Poison || order.Queue == Fleeting {
 		return a.broker.Publish(ctx, m)
 	}

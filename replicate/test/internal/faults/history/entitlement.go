@@ -1,7 +1,7 @@
 package history
 
 // Who is entitled to what while faults last. This follows from the faults and from the observed leaders, so the product cannot excuse
-// itself. The model is coarse: a cluster must bear the loss of any one node, and promises nothing while it lacks two.
+// itself. The model is coarse: a cluster must bear the loss of any one node, or of the outvoted ones. Beyond that it promises nothing.
 
 import (
 	"slices"
@@ -150,7 +150,9 @@ func (m *moment) serves(s *standing, right Right, matters func(group int) bool) 
 	if s.hindrances > 0 {
 		return false
 	}
-	lacking := m.count(func(s *standing) bool { return s.is(Node) && (s.outside || s.shaken && right != Service) })
+	lacks := func(s *standing) bool { return s.is(Node) && (s.outside || s.shaken && right != Service) }
+	lacking := m.count(func(s *standing) bool { return lacks(s) && !s.outvoted })
+	lacking += min(1, m.count(func(s *standing) bool { return lacks(s) && s.outvoted }))
 	if !s.is(Node) {
 		// It may be connected to a server that runs and cannot answer.
 		stuck := m.count(func(s *standing) bool {
@@ -159,7 +161,7 @@ func (m *moment) serves(s *standing, right Right, matters func(group int) bool) 
 		return lacking <= 1 && stuck == 0 && m.linked(s.life)
 	}
 	// Raft keeps a leader for as long as some of its messages get through.
-	n := m.network(func(s *standing) bool { return s.running })
+	n := m.network(func(s *standing) bool { return !s.outside })
 	for group, leader := range m.leaders {
 		now := m.member(leader.runs.Member)
 		if matters(group) && now.life == leader && now.running && now.outside && !n.isolates(leader) {

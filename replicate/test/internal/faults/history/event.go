@@ -63,6 +63,7 @@ const (
 	Ended      Kind = "ended"       // it has ended
 	Hindered   Kind = "hindered"    // a fault keeps the member from its work, although it may run
 	Freed      Kind = "freed"       // that fault is over
+	Outvoted   Kind = "outvoted"    // each group with replicas has a majority without all members that are outvoted in this episode
 	Suspends   Kind = "suspends"    // it is about to be stopped by a signal
 	Resumes    Kind = "resumes"     // it has been continued
 	PowerFails Kind = "power-fails" // its disk loses what was not fsynced

@@ -89,6 +89,8 @@ func TestWhatExcusesNothing(t *testing.T) {
 
 func TestWhoIsEntitled(t *testing.T) {
 	const isolated = "1 breaks 2;+0s;1 breaks 3;"
+	const twoMore, outvoted = "6 runs - 6;0 healed;7 runs - 7;0 healed;", "1 outvoted;6 outvoted;"
+	const split = isolated + "+0s;1 breaks 7;+0s;6 breaks 2;+0s;6 breaks 3;+0s;6 breaks 7;+3s"
 	for _, c := range []struct {
 		broker  Role
 		right   Right
@@ -103,6 +105,10 @@ func TestWhoIsEntitled(t *testing.T) {
 		{Node, Session, "1 breaks 2;+1m", "12345"},
 		{Node, Session, "1 hindered;+3s", ""},
 		{Node, Session, "1 hindered;2 leads;+3s", "23"},
+		{Node, Session, twoMore + split, ""},
+		{Node, Session, twoMore + outvoted + split, "23"},
+		{Node, Session, twoMore + outvoted + split + ";7 ended;+3s", ""},
+		{Node, Session, twoMore + outvoted + "1 ended;6 ended;+3s", "2345"},
 		{Node, Connections, "1 ended", "23"},
 		{Node, Connections, "1 breaks 2", ""},
 		{Node, Service, isolated + "+1s", "23"},

@@ -53,6 +53,7 @@ type standing struct {
 	*life
 	running, stopping bool
 	hindrances        int
+	outvoted          bool
 	fresh             bool // the process has started in this episode
 	outside           bool // it is a node or a server, and cannot take part now
 	shaken            bool // it has been outside in this episode, so it may not have caught up
@@ -77,7 +78,7 @@ func (t *Timeline) Add(e Event) {
 	case e.Kind == Closed:
 		l.closed = true
 		l.closeFails = e.Text != ""
-	case slices.Contains([]Kind{Stops, Ended, Hindered, Freed, Suspends, Resumes, PowerFails, Leads}, e.Kind):
+	case slices.Contains([]Kind{Stops, Ended, Hindered, Freed, Outvoted, Suspends, Resumes, PowerFails, Leads}, e.Kind):
 		t.change(e)
 	}
 }
@@ -93,7 +94,7 @@ func (t *Timeline) change(e Event) {
 			m.members = append(m.members, standing{life: l})
 			s = m.member(e.Member)
 		}
-		*s = standing{life: l, running: true, fresh: true, shaken: true, hindrances: s.hindrances}
+		*s = standing{life: l, running: true, fresh: true, shaken: true, hindrances: s.hindrances, outvoted: s.outvoted}
 	case Stops:
 		s.stopping = true
 	case Ended:
@@ -104,6 +105,8 @@ func (t *Timeline) change(e Event) {
 		s.hindrances++
 	case Freed, Resumes:
 		s.hindrances--
+	case Outvoted:
+		s.outvoted = true
 	case PowerFails:
 		m.powerLost = m.powerLost || !l.is(Node)
 	case Leads:
@@ -159,7 +162,7 @@ func (m *moment) network(ok func(*standing) bool) Network[*life] {
 	return n
 }
 
-// findOutsiders leaves a set of nodes that all reach each other. If one node is not enough to explain a broken network, all are outside.
+// findOutsiders leaves nodes that all reach each other. If neither one node nor the outvoted explain a broken network, all are outside.
 func (m *moment) findOutsiders() {
 	n := m.network((*standing).able)
 	cut := n.Nodes
@@ -167,6 +170,8 @@ func (m *moment) findOutsiders() {
 		cut = nil
 	} else if i := slices.IndexFunc(n.Nodes, func(l *life) bool { return n.without(l).Whole() }); i >= 0 {
 		cut = n.Nodes[i : i+1]
+	} else if m.network(func(s *standing) bool { return s.able() && !s.outvoted }).Whole() {
+		cut = m.network(func(s *standing) bool { return s.outvoted }).Nodes
 	}
 	for i := range m.members {
 		s := &m.members[i]
