@@ -7,6 +7,8 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"maps"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -82,8 +84,12 @@ var broadcastLoads = map[string]broadcastLoad{
 }
 
 func TestOwnerOfLocalQueueFails(t *testing.T) {
-	for fault, f := range ownerFaults {
-		for load, l := range broadcastLoads {
+	for i, fault := range slices.Sorted(maps.Keys(ownerFaults)) {
+		for j, load := range slices.Sorted(maps.Keys(broadcastLoads)) {
+			if !*long && (i+j)%4 >= 2 {
+				continue
+			}
+			f, l := ownerFaults[fault], broadcastLoads[load]
 			simulateCase(t, fault+"/"+load, func(t *testing.T) { ownerFails(t, f, l) })
 		}
 	}
