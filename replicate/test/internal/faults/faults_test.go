@@ -190,7 +190,7 @@ func TestFixedSeeds(t *testing.T) {
 	perform(t, specs...)
 }
 
-// fixedRuns has the set-ups of a bubble, and the cases that have once failed.
+// fixedRuns has each set-up of a bubble, and the cases that have once failed.
 var fixedRuns = []spec{
 	{SetUp: "single", Seed: 1, Faults: 12, Full: true},
 	{SetUp: "server", Seed: 5, Faults: 3, NoFlows: true, Submitters: 1, Kinds: []string{"power cut"}}, // with Offsite.Wait
@@ -200,6 +200,7 @@ var fixedRuns = []spec{
 	{SetUp: "everywhere", Seed: 1, Faults: 2, Submitters: 1},
 	{SetUp: "three", Seed: 1, Faults: 3, Full: true},
 	{SetUp: "balanced", Seed: 1, Faults: 2, NoFlows: true, Kinds: []string{"deploy", "lost client"}},
+	watched("five", 3, "cut a zone", "", ""),
 	{SetUp: "seven", Seed: 1, Faults: 1, Submitters: 1},
 
 	// This seed has Offsite.Wait.

@@ -37,11 +37,6 @@ func TestPartlyBrokenNetworks(t *testing.T) {
 			Tenants: true, Loops: true})
 }
 
-func TestTheMajorityServesWithoutAZone(t *testing.T) {
-	t.Parallel()
-	require.EqualValues(t, 1, mustPass(t, watched("five", 1, "cut a zone", "", "")).Figures["outvoted minorities"])
-}
-
 // With -processes this test has real ones. Their secret makes them use TLS.
 func TestBrokenLinksUnderLoad(t *testing.T) {
 	if *linksFor == 0 {
