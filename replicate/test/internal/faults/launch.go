@@ -153,7 +153,10 @@ func launch(program string, s spec) (o outcome, err error) {
 	}
 	text, err = os.ReadFile(filepath.Join(s.Dir, outcomeFile))
 	o.CPU = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
-	if err := cmp.Or(err, json.Unmarshal(text, &o)); err != nil {
+	if err != nil {
+		return o, err
+	}
+	if err := json.Unmarshal(text, &o); err != nil {
 		return o, err
 	}
 	return o, os.RemoveAll(s.Dir)
