@@ -243,6 +243,8 @@ func (c *call) changeSelected(api *apiClient, action *jobAction, parts []selecte
 		err := api.call(http.MethodPost, "/queues/-/"+action.route, query, body, &result)
 		if refused, ok := errors.AsType[*apiError](err); ok {
 			_ = json.Unmarshal(refused.result, &result) // An error without a result has changed nothing.
+		} else if err != nil { // Without an answer the count is unknown.
+			return fmt.Errorf("queue %s: %w; at least %s %s", quoteName(part.Queue), err, counted(sum.Done, "job"), action.done)
 		}
 		sum.add(result)
 		if err != nil {

@@ -4,6 +4,8 @@ package cli
 
 import (
 	"bytes"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
@@ -61,6 +64,26 @@ func TestAbortFindsADeadLetter(t *testing.T) {
 	everywhere(t, func(t *testing.T, p testBroker) {
 		p.ok("abort", "mail", "bad")
 		require.Empty(t, p.ids(bourse.ParkingQueue))
+	})
+}
+
+func TestAnActionWithoutAnAnswerPrintsNoCount(t *testing.T) {
+	everywhere(t, func(t *testing.T, p testBroker) {
+		p.with(func(b *bourse.Broker) {
+			handler := admin.Handler(b, admin.Options{BehindLogin: true})
+			at := served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.Method == http.MethodPost {
+					handler.ServeHTTP(httptest.NewRecorder(), r)
+					panic(http.ErrAbortHandler)
+				}
+				handler.ServeHTTP(w, r)
+			}))
+			var out, errs bytes.Buffer
+			require.Equal(t, exitError, run([]string{"-at", at, "jobs", "-replay", "-yes", "bad"}, &out, &errs))
+			require.Empty(t, out.String())
+			require.Contains(t, errs.String(), "may have taken effect")
+		})
+		require.Equal(t, []string{"bad"}, p.ids("mail"))
 	})
 }
 
