@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: the same as in golden_test.go, for resting jobs and for the file CLOCK. Method: testdata/goldenresting has one state of a4fbc666 as
@@ -94,8 +95,7 @@ func TestGoldenResting(t *testing.T) {
 			})), bourse.WorkOptions{})
 			require.NoError(t, err)
 			advance(t, b, clock, time.Second)
-			clock.Advance(time.Second) // It waits for the handlers.
-			require.EqualValues(t, 3, sum.Load(), "a new consumer wakes the jobs")
+			testenv.Until(t, func() bool { return sum.Load() == 3 }, "a new consumer wakes the jobs")
 		})
 	}
 }
