@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -275,9 +276,10 @@ func TestLengthOfLargeDeadLetter(t *testing.T) {
 				require.NoError(t, b.Declare(ctx))
 			}
 			require.Equal(t, []string{"x"}, drain(t, b, "dead"))
-			brokertest.Step(clock, clock.Now().Add(time.Second))
-			barrier(t, b, clock)
-			require.Equal(t, 1, stats(t, b, "dead").Ready)
+			testenv.Until(t, func() bool { // the timer above may not have been that of the retry
+				brokertest.Step(clock, clock.Now().Add(time.Second))
+				return stats(t, b, "dead").Ready == 1
+			}, "the dead letter")
 			require.Len(t, drain(t, b, "dead"), 1)
 		})
 	}
