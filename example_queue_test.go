@@ -149,15 +149,14 @@ func onceItWaits(b *bourse.Broker, queue string, f func()) {
 // A reply queue is deleted after a period without a subscription, a Get or a Declare.
 func ExampleQueue_expires() {
 	ctx := context.Background()
-	b := memory(bourse.Queue{Name: "replies", Expires: time.Millisecond})
+	clock := bourse.NewTestClock(time.Now())
+	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Clock: clock})
+	check(err)
 	defer b.Close()
+	check(b.Declare(ctx, bourse.Queue{Name: "replies", Expires: time.Minute}))
 	check(b.Publish(ctx, bourse.Message{RoutingKey: "replies", Body: []byte("for nobody")}))
-	for { // it goes by itself; looking at it is no use of the queue
-		if _, err := b.QueueContext(ctx, "replies"); errors.Is(err, bourse.ErrNotFound) {
-			break
-		}
-	}
-	err := b.Publish(ctx, bourse.Message{RoutingKey: "replies", Mandatory: true})
+	clock.Advance(time.Hour)
+	err = b.Publish(ctx, bourse.Message{RoutingKey: "replies", Mandatory: true})
 	fmt.Println(errors.Is(err, bourse.ErrUnroutable))
 	// Output:
 	// true
