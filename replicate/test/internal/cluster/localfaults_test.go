@@ -7,8 +7,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"maps"
-	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -84,12 +82,8 @@ var broadcastLoads = map[string]broadcastLoad{
 }
 
 func TestOwnerOfLocalQueueFails(t *testing.T) {
-	for i, fault := range slices.Sorted(maps.Keys(ownerFaults)) {
-		for j, load := range slices.Sorted(maps.Keys(broadcastLoads)) {
-			if !*long && (i+j)%4 >= 2 {
-				continue
-			}
-			f, l := ownerFaults[fault], broadcastLoads[load]
+	for fault, f := range ownerFaults {
+		for load, l := range broadcastLoads {
 			simulateCase(t, fault+"/"+load, func(t *testing.T) { ownerFails(t, f, l) })
 		}
 	}

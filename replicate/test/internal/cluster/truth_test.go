@@ -36,8 +36,8 @@ func TestEveryCallTellsTheTruthInEveryState(t *testing.T) {
 		var alone map[string]*cell
 		testkit.InBubble(t, func(t *testing.T) { alone = callOneProcess(t, calls) })
 		for _, state := range nodeStates {
-			if !*long && (state.rare || calls[0].rule == endsBroker && calls[0].cancelled != nil && !state.noQuorum) {
-				continue // each case costs a cluster
+			if calls[0].rule == endsBroker && !*long && (state.rare || calls[0].cancelled != nil && !state.noQuorum) {
+				continue // a cluster for one call is expensive
 			}
 			simulateCase(t, state.name+"/"+name, func(t *testing.T) { callNode(t, state, calls, alone) })
 		}

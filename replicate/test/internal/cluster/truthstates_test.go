@@ -25,7 +25,7 @@ type nodeState struct {
 	name  string
 	enter func(*stage) // must call stage.change once
 	proxy bool         // each queue has one replica, on another node
-	rare  bool         // it resembles another state, so it is tried only with -long
+	rare  bool         // it resembles another state, so Close and Shutdown are tried only with -long
 
 	starts        bool    // the node restarts, so it has no subscriptions from before
 	missesChanges bool    // the other nodes change the queues without it

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/replicate/internal/seam"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
@@ -126,7 +127,7 @@ func (r *run) loseMajority() {
 	r.bounce(pick(r, r.kill, r.stop), r.some(len(voters)/2+1, voters)...)
 }
 
-// stopQueue takes the majority from one queue. That must not stop the others.
+// stopQueue takes the majority from one queue. The queues that keep theirs must go on, as long as the voters keep theirs too.
 func (r *run) stopQueue() {
 	r.withoutChurn(func() {
 		r.current.stats = r.survey(r.brokers()[0])
@@ -142,15 +143,16 @@ func (r *run) stopQueue() {
 	})
 }
 
-// publishElsewhere tries each queue without a length limit whose group has a majority, and is not moving.
 func (r *run) publishElsewhere(witness *member, down []*member) {
 	status := r.status(witness)
-	groups := filter(status.Inside.Groups, func(g seam.Group) bool { return r.keepsMajority(g, down) && len(status.Cluster.Moves) == 0 })
-	votes := func(id uint64) bool {
-		return slices.ContainsFunc(groups, func(g seam.Group) bool { return g.ID == id })
+	serves := func(group uint64) bool {
+		i := slices.IndexFunc(status.Inside.Groups, func(g seam.Group) bool { return g.ID == group })
+		moves := slices.ContainsFunc(status.Cluster.Moves, func(m engine.Move) bool { return m.Group == group })
+		return i >= 0 && !moves && r.keepsMajority(status.Inside.Groups[i], down)
 	}
 	for _, q := range r.current.stats.Queues {
-		if (q.Name == app.DeadLetters || strings.HasPrefix(q.Name, app.DrawnPrefix)) && q.MaxMessages == 0 && votes(1) && votes(q.Shard) {
+		takesAny := q.Name == app.DeadLetters || strings.HasPrefix(q.Name, app.DrawnPrefix)
+		if takesAny && q.MaxMessages == 0 && serves(1) && serves(q.Shard) {
 			r.succeed(witness, app.Order{Verb: app.Publish, Queue: q.Name, Timeout: r.limit(serveLimit)})
 		}
 	}

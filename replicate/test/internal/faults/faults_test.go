@@ -208,6 +208,7 @@ var fixedRuns = []spec{
 
 	// The node with the full disk restarts, so its program subscribes while the node is degraded.
 	{SetUp: "everywhere", Seed: 406308292, Faults: 1, Full: true, Tenants: true, Loops: true, Kinds: []string{"full disk"}},
+	{SetUp: "three", Seed: 838577962, Faults: 13, Tenants: true}, // the last fault slows the network of the metadata group's leader
 }
 
 var sessionFaults = []string{"deploy", "lost client", "slow link", "expired tokens", "awaited queue"}
