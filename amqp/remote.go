@@ -12,7 +12,6 @@ import (
 // server has seen it, so TryPublish cannot tell that the server is full. The server is asked instead: before the first publish, and then at
 // each monitorInterval for as long as clients publish or wait.
 type remoteBroker struct {
-	backend.Remote
 	hasRoom   atomic.Bool // the last answer is recent, and was yes
 	published atomic.Bool // since the last question
 
@@ -22,8 +21,8 @@ type remoteBroker struct {
 
 // remoteOf returns nil if the queues of b are in this process.
 func remoteOf(b *bourse.Broker) *remoteBroker {
-	if r, ok := backend.PartsOf(b).Backend.(backend.Remote); ok {
-		return &remoteBroker{Remote: r}
+	if _, ok := backend.PartsOf(b).Backend.(backend.Remote); ok {
+		return &remoteBroker{}
 	}
 	return nil
 }

@@ -9,16 +9,7 @@ import "github.com/boursemq/bourse/internal/backend"
 const lostQueuesReason = "the exclusive queues of this connection were lost with the broker's session"
 
 // currentSession returns a number that changes when the exclusive queues are lost.
-func (v *vhost) currentSession() uint64 {
-	switch {
-	case v.remote != nil:
-		return v.remote.Sessions()
-	case v.clustered():
-		node := backend.PartsOf(v.broker).Backend
-		return uint64(node.Traits().Lapses)<<32 | uint64(node.Session())
-	}
-	return 0
-}
+func (v *vhost) currentSession() uint64 { return backend.Tenure(backend.PartsOf(v.broker).Backend) }
 
 // checkSession closes the connections that have lost exclusive queues since the last call, and returns the current session.
 func (v *vhost) checkSession() uint64 {

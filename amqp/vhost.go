@@ -10,6 +10,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
 )
 
 // temporarySet is the Queue.AtomicSet of a cluster's transient, auto-delete and expiring queues. It puts them into one Raft group, so that
@@ -35,7 +36,7 @@ type vhost struct {
 
 	// names are locks, chosen by the hash of a queue's name. They serialize the creation and deletion of a queue, so that owners stays in
 	// step with the broker. They are held during calls of the broker. A goroutine holds at most one, and takes it before mu.
-	names nameLocks
+	names chans.NameLocks
 
 	mu      sync.Mutex // guards the fields below; only checkSession takes another lock under it, inside the broker
 	owners  map[string]*connection
@@ -46,7 +47,7 @@ type vhost struct {
 
 func newVHost(s *Server, name string, b *bourse.Broker) *vhost {
 	v := &vhost{server: s, name: name, broker: b, remote: remoteOf(b), owners: map[string]*connection{}, abandoned: map[string]bool{}}
-	v.names = newNameLocks()
+	v.names = chans.NewNameLocks()
 	ctx, cancel := v.briefly()
 	defer cancel()
 	_ = v.learnNode(ctx) // unavailable tries again, and admits no client until it succeeds
@@ -147,7 +148,7 @@ func (v *vhost) exchange(name string) resource { return resource{"exchange", nam
 
 // lockName locks a name. A goroutine must not call it again before it has unlocked that name.
 func (v *vhost) lockName(name string) (unlock func()) {
-	unlock, _ = v.names.lock(context.Background(), name) // only the end of the context fails it
+	unlock, _ = v.names.Lock(context.Background(), name) // only the end of the context fails it
 	return unlock
 }
 
@@ -252,7 +253,7 @@ func (v *vhost) deleteAbandoned(names []string) {
 // deleteSomeAbandoned takes the context of cleanUp, which must limit the wait for the locks too. Without a quorum their holders wait in
 // vain, so the connections that end together would each add a timeout.
 func (v *vhost) deleteSomeAbandoned(ctx context.Context, names []string) error {
-	unlock, err := v.names.lock(ctx, names...)
+	unlock, err := v.names.Lock(ctx, names...)
 	if err != nil {
 		return err
 	}
@@ -308,7 +309,7 @@ func (v *vhost) forgetIfGone(ctx context.Context, queue string) {
 	if v.ownerOf(queue) == nil {
 		return
 	}
-	unlock, err := v.names.lock(ctx, queue)
+	unlock, err := v.names.Lock(ctx, queue)
 	if err != nil {
 		return
 	}

@@ -52,6 +52,15 @@ type Remote interface {
 	Sessions() uint64
 }
 
+// Tenure returns a number that changes when a broker loses its exclusive queues. The session of a node would not do: it is 0 during a
+// lapse, in which a declaration may already wait for the next tenure, and may be the same afterwards.
+func Tenure(b Backend) uint64 {
+	if remote, ok := b.(Remote); ok {
+		return remote.Sessions()
+	}
+	return uint64(b.Traits().Lapses)
+}
+
 // Reattacher is implemented by a Source whose queues are in another process, so that its subscriptions can outlast their session.
 type Reattacher interface {
 	// Reattach is Attach for the successor of a consumer that was lost with its session. It fails with ErrOtherBroker if the server has

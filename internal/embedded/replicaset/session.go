@@ -131,6 +131,7 @@ func (m *clusterNode) enter(session uint32) {
 	if before != 0 && before != session {
 		m.endConsumersOf(before)
 	}
+	m.endExclusiveQueues(session) // a declaration that was on its way at the lapse has been committed before the join
 	m.set.locals.serve(m.node.Node(), session)
 	m.mu.Lock()
 	m.joined = session
@@ -259,6 +260,10 @@ func (m *clusterNode) lapse(session uint32) {
 	for _, r := range m.set.All() {
 		r.Consumers.Lapse()
 	}
+	m.endExclusiveQueues(session)
+}
+
+func (m *clusterNode) endExclusiveQueues(session uint32) {
 	for _, id := range m.set.First.Metadata.OwnedBy(model.SessionID(session)) {
 		_ = m.set.First.Log.PostAs(commandlog.LazilyEvenIfFull, retireExclusive(id))
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -14,11 +15,11 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// exclusiveTimeout limits the wait for declaring or deleting exclusive queues. Only a cluster without a quorum takes that long.
+// exclusiveTimeout limits the waits for declaring or deleting exclusive queues in which no client takes part.
 const exclusiveTimeout = 10 * time.Second
 
 // declare checks ds and calls change, which may create them. In the log an exclusive queue belongs to the server's broker, so the session
-// records which ones belong to its client. For that it must learn the outcome, so the client cannot cancel such a change.
+// records which ones belong to its client. For that it must learn the outcome, so the client cannot cancel such a change at once.
 func (c *session) declare(ctx context.Context, ds []model.Declaration, change func(context.Context) error) error {
 	var exclusive []string
 	for _, d := range ds {
@@ -26,17 +27,16 @@ func (c *session) declare(ctx context.Context, ds []model.Declaration, change fu
 			exclusive = append(exclusive, q.Name)
 		}
 	}
-	var brokerSession uint64
+	var tenure uint64
 	if len(exclusive) > 0 {
-		brokerSession = c.brokerSession()
-		select {
-		case c.exclusive <- struct{}{}:
-			defer func() { <-c.exclusive }()
-		case <-ctx.Done():
-			return ctx.Err()
+		tenure = backend.Tenure(c.backend)
+		unlock, err := c.exclusive.Lock(ctx, exclusive...)
+		if err != nil {
+			return err
 		}
+		defer unlock()
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.Background(), exclusiveTimeout)
+		ctx, cancel = lastingAtLeast(ctx, exclusiveTimeout)
 		defer cancel()
 	}
 	if err := c.mayDeclareAll(ctx, ds, false); err != nil {
@@ -44,20 +44,36 @@ func (c *session) declare(ctx context.Context, ds []model.Declaration, change fu
 	}
 	err := change(ctx)
 	if len(exclusive) > 0 {
-		ownErr := c.own(exclusive, brokerSession) // a change that has failed may have declared queues too
+		ownErr := c.own(exclusive, tenure) // a change that has failed may have declared queues too
 		err = cmp.Or(err, ownErr)
 	}
 	return err
 }
 
-func (c *session) own(names []string, brokerSession uint64) error {
+// lastingAtLeast returns a context that ends with ctx, but not within a duration.
+func lastingAtLeast(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	lasting, cancel := context.WithCancel(context.Background())
+	timer := time.AfterFunc(d, func() { // its goroutine ends with either context
+		select {
+		case <-ctx.Done():
+			cancel()
+		case <-lasting.Done():
+		}
+	})
+	return lasting, func() {
+		timer.Stop()
+		cancel()
+	}
+}
+
+func (c *session) own(names []string, tenure uint64) error {
 	ctx, cancel := context.WithTimeout(context.Background(), exclusiveTimeout)
 	defer cancel()
 	t, err := c.backend.Topology(ctx)
 	if err != nil {
 		return backend.UnknownOutcome(err)
 	}
-	addedIn := c.brokerSession()
+	addedIn := backend.Tenure(c.backend)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.addedIn = addedIn
@@ -65,7 +81,7 @@ func (c *session) own(names []string, brokerSession uint64) error {
 		c.owned = map[model.QueueID]string{}
 	}
 	if len(c.owned) == 0 {
-		c.ownedIn = brokerSession
+		c.ownedIn = tenure
 	}
 	maps.DeleteFunc(c.owned, func(id model.QueueID, _ string) bool { return t.Deleted(id) })
 	for _, name := range names {
@@ -76,21 +92,13 @@ func (c *session) own(names []string, brokerSession uint64) error {
 	return nil
 }
 
-// brokerSession returns a number that changes when the server's own broker loses its exclusive queues.
-func (c *session) brokerSession() uint64 {
-	if relayed, ok := c.backend.(backend.Remote); ok {
-		return relayed.Sessions()
-	}
-	return uint64(c.backend.Session())
-}
-
-// lostOwned reports whether the client's exclusive queues have ended with a session of the server's broker. Only the end of its own session
+// lostOwned reports whether the client's exclusive queues have ended with a tenure of the server's broker. Only the end of its own session
 // tells the client of that.
 func (c *session) lostOwned() bool {
 	c.mu.Lock()
 	owns, since := len(c.owned) > 0, c.ownedIn
 	c.mu.Unlock()
-	return owns && c.brokerSession() != since
+	return owns && backend.Tenure(c.backend) != since
 }
 
 // deleteOwned deletes the exclusive queues of a session whose calls have ended.
@@ -102,9 +110,9 @@ func (c *session) deleteOwned() {
 	if len(owned) == 0 {
 		return
 	}
-	c.exclusive <- struct{}{}
-	defer func() { <-c.exclusive }()
-	if c.brokerSession() != addedIn { // The queues end with that session. Without a quorum, each client in turn would wait in vain.
+	unlock, _ := c.exclusive.Lock(context.Background(), slices.Collect(maps.Values(owned))...) // only the end of the context fails it
+	defer unlock()
+	if backend.Tenure(c.backend) != addedIn { // The queues have ended with it. Without a quorum, each client in turn would wait in vain.
 		return
 	}
 	if err := c.deleteQueues(owned); err != nil && c.ctx.Err() == nil {

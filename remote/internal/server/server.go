@@ -16,6 +16,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/guard"
@@ -56,7 +57,7 @@ type Server struct {
 	node         atomic.Uint64 // this node's ID in the cluster; 0 until placement needs it
 	topology     topologyCache
 	waivers      waivers
-	exclusive    chan struct{} // capacity 1: held while an exclusive queue is declared or deleted
+	exclusive    chans.NameLocks // held while an exclusive queue is declared or deleted
 
 	mu       sync.Mutex
 	sessions map[string]*session // by secret
@@ -66,7 +67,7 @@ type Server struct {
 func New(of backend.Parts, cfg Config) (*Server, error) {
 	s := &Server{
 		Config: cfg, backend: of.Backend, clock: of.Clock, log: of.Log, guard: guard.Guard{Log: of.Log}, jobHealth: of.JobHealth,
-		done: make(chan struct{}), exclusive: make(chan struct{}, 1), sessions: map[string]*session{},
+		done: make(chan struct{}), exclusive: chans.NewNameLocks(), sessions: map[string]*session{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.handshakes = accept.NewHandshakes(maxHandshakes, accept.SlowHandshake)

@@ -66,8 +66,8 @@ type session struct {
 	settled   chan struct{}      // closed when requests becomes empty; nil if nothing waits for that
 	outbox    outbox
 	consumers map[uint64]*consumer
-	ownedIn   uint64                             // the brokerSession in which the first of owned was declared
-	addedIn   uint64                             // the brokerSession after the last was
+	ownedIn   uint64                             // the backend.Tenure in which the first of owned was declared
+	addedIn   uint64                             // the backend.Tenure after the last was
 	owned     map[model.QueueID]string           // its exclusive queues
 	inboxes   map[model.QueueID]backend.Consumer // the consumers behind Get, for the queues that have an inbox
 	backups   map[uint64]*backup

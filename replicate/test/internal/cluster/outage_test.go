@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -389,6 +390,62 @@ func TestFencesEndWithTheLease(t *testing.T) {
 			until(t, name+" is deleted", func() bool { _, exists := inspect.Queue(t, b, name); return !exists })
 		}
 		o.requireRest(2)
+	})
+}
+
+// The node's lease lapses while a declaration waits for a quorum. Its caller has given up, so nobody would read that queue or delete it.
+func TestAnOutageLeavesNoExclusiveQueueBehind(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		o := beginOutage(t, false)
+		b := o.all[0].broker
+		o.stopPeers()
+		brief, cancel := context.WithTimeout(o.ctx, time.Second)
+		defer cancel()
+		require.ErrorIs(t, b.Declare(brief, bourse.Queue{Name: "late", Transient: true, Exclusive: true}), bourse.ErrUnknownOutcome)
+		time.Sleep(timing.MinLease)
+		o.startPeers()
+		o.ok(o.held.AckSync(o.ctx))
+		o.requireRest(2)
+		require.ErrorIs(t, b.CheckContext(o.ctx, bourse.Queue{Name: "late"}), bourse.ErrNotFound)
+	})
+}
+
+// A queue that is declared after the lapse belongs to the time after it, so its client has lost nothing.
+func TestAClientKeepsAnExclusiveQueueThatWaitedForAQuorum(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		o := beginOutage(t, false)
+		client := clientOf(t, serveAt(t, o.all[0].broker))
+		o.stopPeers()
+		time.Sleep(timing.MinLease * 7 / 10)
+		declared := make(chan error)
+		go func() { declared <- client.Declare(o.ctx, bourse.Queue{Name: "own", Transient: true, Exclusive: true}) }()
+		o.startPeers()
+		o.ok(<-declared)
+		s, err := client.Subscribe(o.ctx, "own", bourse.SubscribeOptions{})
+		o.ok(err)
+		time.Sleep(timing.MinLease)
+		require.NoError(t, s.Err())
+	})
+}
+
+// A new binding waits until the lease of a dead node has ended. An error before that would leave a bound queue that nobody reads.
+func TestAClientsExclusiveQueueWaitsForADeadNode(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c, ctx := newJoinCluster(t, 3, 3), ctxOf(t)
+		all := c.form()
+		leader := slices.IndexFunc(all, func(in *instance) bool { return in.node.Leader(1) == recordOf(in.node).Node })
+		address := serveAt(t, all[(leader+1)%3].broker)
+		client, other := clientOf(t, address), clientOf(t, address)
+		c.ok(client.Declare(ctx, bourse.Exchange{Name: "x"}))
+		all[leader].kill(t) // its successor renews all leases
+		declared := make(chan error, 1)
+		go func() {
+			declared <- client.Declare(ctx, bourse.Queue{Name: "q", Transient: true, Exclusive: true}, bourse.Binding{Exchange: "x", Queue: "q"})
+		}()
+		time.Sleep(time.Second)
+		c.ok(other.Declare(ctx, bourse.Queue{Name: "unbound", Transient: true, Exclusive: true}))
+		require.Empty(t, declared, "the other client has waited for the binding too")
+		require.NoError(t, <-declared)
 	})
 }
 

@@ -1,4 +1,4 @@
-package amqp
+package chans
 
 import (
 	"context"
@@ -7,11 +7,12 @@ import (
 
 const nameLockCount = 64
 
-// nameLocks are locks that are chosen by the hash of a name. Their holders may wait for a quorum, so each is a channel, for which a wait
+// NameLocks are locks that are chosen by the hash of a name. Their holders may wait for a quorum, so each is a channel, for which a wait
 // can be given up. It has a value while the lock is free.
-type nameLocks [nameLockCount]chan struct{}
+type NameLocks [nameLockCount]chan struct{}
 
-func newNameLocks() (locks nameLocks) {
+// NewNameLocks returns locks that are all free.
+func NewNameLocks() (locks NameLocks) {
 	for i := range locks {
 		locks[i] = make(chan struct{}, 1)
 		locks[i] <- struct{}{}
@@ -19,8 +20,8 @@ func newNameLocks() (locks nameLocks) {
 	return locks
 }
 
-// lock locks all the names, or returns ctx.Err(). A goroutine must not call it again before it has unlocked them.
-func (locks *nameLocks) lock(ctx context.Context, names ...string) (unlock func(), _ error) {
+// Lock locks all the names, or returns ctx.Err(). A goroutine must not call it again before it has unlocked them.
+func (locks *NameLocks) Lock(ctx context.Context, names ...string) (unlock func(), _ error) {
 	var needed [nameLockCount]bool
 	for _, name := range names {
 		needed[crc32.ChecksumIEEE([]byte(name))%nameLockCount] = true
