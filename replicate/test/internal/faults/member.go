@@ -171,8 +171,11 @@ func (r *run) kill(members ...*member) {
 }
 
 // stop shuts members down in a drawn way, all at once. They stay down until start.
-func (r *run) stop(members ...*member) {
-	method := pick(r, app.Close, app.Shutdown, app.ServersFirst)
+func (r *run) stop(members ...*member) { r.stopBy(pick(r, stopMethods...), members...) }
+
+var stopMethods = []app.StopMethod{app.Close, app.Shutdown, app.ServersFirst}
+
+func (r *run) stopBy(method app.StopMethod, members ...*member) {
 	whole := len(members) == 1 && len(r.running()) == len(r.members) && !r.has(placed)
 	for _, m := range members {
 		r.sendStop(m, method)

@@ -121,7 +121,7 @@ func (r *run) stopInTurn(nodes []*member, longestGap time.Duration) {
 		for allEnded(); time.Now().Before(next); allEnded() {
 			r.wait(min(time.Until(next), pollInterval))
 		}
-		r.sendStop(m, pick(r, app.Close, app.Shutdown, app.ServersFirst))
+		r.sendStop(m, pick(r, stopMethods...))
 		stopping = append(stopping, m)
 	}
 	r.until("the nodes have shut down", shutdownLimit, allEnded)

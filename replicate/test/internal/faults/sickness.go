@@ -210,7 +210,7 @@ func (r *run) hungDisk() {
 			cure()
 			return
 		}
-		r.sendStop(w.victim, pick(r, app.Close, app.Shutdown, app.ServersFirst))
+		r.sendStop(w.victim, pick(r, stopMethods...))
 		r.until(fmt.Sprintf("I41: %v has ended", w.victim), shutdownLimit, func() bool { return !w.victim.alive() })
 		r.ended(w.victim)
 		cure()
@@ -223,16 +223,12 @@ func (w *ward) restartCold() {
 	w.succeed(w.healthy[0], app.Order{Verb: app.FillFragile})
 	w.awaitService([]*member{w.victim}, time.Now())
 	w.victim.args.NoReadAhead = true
-	w.restartVictim()
+	w.stopBy(app.Close, w.victim) // Shutdown would hand all its replicas over, if one is an only copy
+	w.start(w.victim)
 	w.victim.args.NoReadAhead = false
 	w.untilEach(w.members, "it is ready", serveLimit, func(s *app.Status) bool { return s.Ready })
 	w.awaitSettled()
 	w.setMode(func(m *app.Mode) { m.Unreadable = true })
-}
-
-func (w *ward) restartVictim() {
-	w.stop(w.victim)
-	w.start(w.victim)
 }
 
 // workAtVictim lets only the victim work on the jobs of app.Fragile. All must be done at their first attempt.
@@ -245,7 +241,8 @@ func (w *ward) workAtVictim() {
 // endUnreadable restarts the victim, which may still know of segments that it could not compact.
 func (w *ward) endUnreadable() {
 	w.untilEach(w.members, "it is ready", serveLimit, func(s *app.Status) bool { return s.Ready })
-	w.restartVictim()
+	w.stop(w.victim)
+	w.start(w.victim)
 	w.setMode(func(m *app.Mode) { m.Unreadable = false })
 }
 
