@@ -45,7 +45,8 @@
 //   - I44: Under a steady load, the heap, the goroutines, the open files, the directory and the bytes that an open reads level off.
 //   - I45: A plain Subscribe loop ends only with its broker or client, and gets messages again after each fault.
 //   - I46: A message whose handler does not fail it gets one failure at most for each holder that was killed or could be taken for dead.
-//   - I47: An ack that returned nil holds, unless that happens to its process. A shutdown without an error keeps it in any case.
+//   - I47: An ack that returned nil holds, unless that happens to its process first, or it falls into an outage that ends in a revival.
+//     Once its process has shut down without an error, only a revival undoes it.
 //   - I48: A shortage of file descriptors or inodes ends no process, and fails no liveness probe. A node names it as a problem.
 //   - I49: A node that finds its data stale or corrupt calls Config.OnFailure, if it has one. Its calls then give ErrStorage, it is not
 //     live, and Shutdown returns.

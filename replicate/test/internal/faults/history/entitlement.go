@@ -88,12 +88,7 @@ func (t *Timeline) indexAt(at time.Time) int {
 	return after - 1
 }
 
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
-}
+func later(a, b time.Time) time.Time { return slices.MaxFunc([]time.Time{a, b}, time.Time.Compare) }
 
 // bearable returns how long a process keeps a right while things are as at this moment.
 func (m *moment) bearable(l *life, right Right, matters func(group int) bool) time.Duration {

@@ -84,7 +84,10 @@ func TestWhatExcusesNothing(t *testing.T) {
 	outage := "1 closed;1 ended;3 closed;3 ended;2 closed;2 ended;+1m;6 runs - 1;+0s;7 runs - 3;6 leads;"
 	requireFindings(t, "I46", Node, looped+outage+"8 runs - 2"+failed)
 	requireFindings(t, "", Node, looped+outage+"+5s;8 runs - 2"+failed)
-	requireFindings(t, "I47", Node, looped+"2 got loop/a 1;2 acks loop/a 1;2 acked loop/a 1;"+outage+"+5s;8 runs - 2;8 got loop/a 2")
+	const acked = looped + "2 got loop/a 1;2 acks loop/a 1;2 acked loop/a 1;"
+	requireFindings(t, "I47", Node, acked+outage+"+5s;8 runs - 2;8 got loop/a 2")
+	requireFindings(t, "I47", Node, acked+"+5s;0 revived - 3000;1 got loop/a 2")
+	requireFindings(t, "", Node, acked+"0 revived - 3000;1 got loop/a 2")
 }
 
 func TestWhoIsEntitled(t *testing.T) {

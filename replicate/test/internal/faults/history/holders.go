@@ -142,7 +142,8 @@ func (h *record) checkAck(r *Result, ack, arrival Event) {
 	if l := h.timeline.lives[ack.Process]; l != nil && l.closed && !l.closeFails && l.ended.Before(until) {
 		until = l.ended.Add(-1)
 	}
-	if h.timeline.Entitled(ack.Process, NoFailure, ack.Queue, ack.At, until) {
+	undone := func(e Event) bool { return e.Kind == Revived && !ack.At.Before(e.began()) && ack.At.Before(e.At) }
+	if h.timeline.Entitled(ack.Process, NoFailure, ack.Queue, ack.At, until) && !slices.ContainsFunc(h.events, undone) {
 		r.wrongf(47, arrival, "has come back, although its ack at member %d returned nil", ack.Member)
 	}
 }
