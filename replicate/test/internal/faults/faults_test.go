@@ -18,6 +18,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/boursemq/bourse/replicate/test/internal/faults/world"
 )
 
@@ -55,9 +57,7 @@ var launched, inconclusive atomic.Int64
 
 func thisProgram(t *testing.T) string {
 	program, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return program
 }
 
@@ -159,18 +159,15 @@ func chosenSetUps(t *testing.T) []setUp {
 	chosen := slices.DeleteFunc(slices.Clone(setUps), func(s setUp) bool {
 		return !s.traitsIn(*processes).has(s.needs) || *onlySetUp != "" && s.name != *onlySetUp
 	})
-	if len(chosen) == 0 {
-		t.Fatalf("-setup is %q, and this world has no such set-up; see setup.go", *onlySetUp)
-	}
+	require.NotEmpty(t, chosen, "-setup is %q, and this world has no such set-up; see setup.go", *onlySetUp)
 	return chosen
 }
 
 func chosenKinds(t *testing.T) []string {
 	kinds := strings.FieldsFunc(*onlyKinds, func(r rune) bool { return r == ',' })
 	for _, kind := range kinds {
-		if !slices.ContainsFunc(faults, func(f fault) bool { return f.name == kind }) {
-			t.Fatalf("-kinds has %q, and there is no such fault; see table.go", kind)
-		}
+		known := slices.ContainsFunc(faults, func(f fault) bool { return f.name == kind })
+		require.True(t, known, "-kinds has %q, and there is no such fault; see table.go", kind)
 	}
 	return kinds
 }

@@ -151,14 +151,9 @@ func launch(program string, s spec) (o outcome, err error) {
 		return o, fmt.Errorf("set-up %s, seed %d: %w\n%s%.3000s\n%s\nThe history and the logs are in %s",
 			s.SetUp, s.Seed, err, o.Summary(), output, lastFaults(s.Dir), s.Dir)
 	}
-	text, err = os.ReadFile(filepath.Join(s.Dir, outcomeFile))
 	o.CPU = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
-	if err != nil {
-		return o, err
-	}
-	if err := json.Unmarshal(text, &o); err != nil {
-		return o, err
-	}
+	text, err = os.ReadFile(filepath.Join(s.Dir, outcomeFile))
+	must(err, json.Unmarshal(text, &o))
 	return o, os.RemoveAll(s.Dir)
 }
 

@@ -124,5 +124,9 @@ func (r *run) stopInTurn(nodes []*member, longestGap time.Duration) {
 		r.sendStop(m, pick(r, stopMethods...))
 		stopping = append(stopping, m)
 	}
-	r.until("the nodes have shut down", shutdownLimit, allEnded)
+	limit := shutdownLimit
+	if !r.current.shutDown.IsZero() { // the manual lets a node that has finished keep voting for so long, here for one that hands over
+		limit += 20 * time.Second
+	}
+	r.until("the nodes have shut down", limit, allEnded)
 }
