@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -63,7 +64,7 @@ func withHangingBroker(t *testing.T, f func(t *testing.T, s *testServer, connect
 
 // consumeOwnQueues declares so many exclusive queues that each connection needs most of the name locks.
 func (p *peer) consumeOwnQueues() (names []string) {
-	for range 2 * nameLockCount {
+	for range 2 * len(chans.NameLocks{}) {
 		name := p.declare(method{Exclusive: true}).Queue
 		p.consume(method{Queue: name})
 		names = append(names, name)
