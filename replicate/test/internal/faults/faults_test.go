@@ -256,9 +256,7 @@ func TestSmoke(t *testing.T) {
 func TestFailoversAreQuick(t *testing.T) {
 	t.Parallel()
 	figures := mustPass(t, spec{SetUp: "fixed", Seed: 3, Scenario: "failovers", Size: 3}).Figures
-	if slowest := max(figures["kill p100"], figures["shutdown p100"]); slowest > 400 {
-		t.Errorf("confirms have paused for %.0f ms, which is the time of an election by timeout", slowest)
-	}
+	require.LessOrEqual(t, max(figures["kill p100"], figures["shutdown p100"]), 400.0, "the pause of an election by timeout, in ms")
 }
 
 func logFigures(t *testing.T, figures map[string]float64) {

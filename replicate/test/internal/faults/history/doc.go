@@ -59,6 +59,7 @@
 //   - I54: The messages of I52 and I53 come once, and in the order of their publisher, or of a client while it keeps its server. A dead
 //     letter into or out of an exclusive queue may come twice.
 //   - I55: The exclusive queues of a node that is entitled to its session do not end, also behind a relay.
-//   - I56: With FastTransient, such a node confirms each transient publish within 1 s, unless a fault takes disk space or memory.
+//   - I56: With FastTransient, such a node confirms each transient publish within 1 s, unless a fault takes disk space or memory. In an
+//     episode in which a client has lost an exclusive queue, it has 4 s.
 //   - I57: Durable publishes and dead letters go on before the lease of an absent owner has ended.
 package history

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // Goal: the checker of durable jobs names each broken invariant, and only that one. Method: as in check_test.go.
@@ -63,12 +65,8 @@ func TestEachInvariantOfDurableJobsIsChecked(t *testing.T) {
 	} {
 		events := parseJob(t, c.history)
 		result := Check(append(events, Event{At: time.Unix(2000, 0), Kind: Emptied}), Rules{})
-		if named(result.Findings) != c.want {
-			t.Errorf("%s\n\tfound %q, want %q", c.history, result.Summary(), c.want)
-		}
-		if n := Unfinished(events); (n == 1) != (c.want == "I33") {
-			t.Errorf("%s\n\thas %d unfinished jobs", c.history, n)
-		}
+		assert.Equal(t, c.want, named(result.Findings), "%s\n%s", c.history, result.Summary())
+		assert.Equal(t, c.want == "I33", Unfinished(events) == 1, c.history)
 	}
 }
 
@@ -77,17 +75,13 @@ func TestOnlyAnEarlierDeliveryMayBeginLate(t *testing.T) {
 	for history, want := range map[string]int{late + "1 finishes": 0, late + "2 returns a x;2 finishes": 1} {
 		events := parseJob(t, history)
 		events[0].Failures = 1
-		if wrong := Check(events, Rules{}).Findings; len(wrong) != want {
-			t.Errorf("%s\n\tfound %q", history, wrong)
-		}
+		assert.Len(t, Check(events, Rules{}).Findings, want, history)
 	}
 }
 
 func TestOnlyWaitsBeforeAClockStepAreTimed(t *testing.T) {
 	events := parseJob(t, "1 waits nap;2 returns nap -;2 finishes")
 	for step, want := range []int{0, 0, 1} {
-		if wrong := Check(append(events, Event{At: events[step].At, Kind: StepsClock}), Rules{}).Findings; len(wrong) != want {
-			t.Errorf("with a step at event %d: %q", step, wrong)
-		}
+		assert.Len(t, Check(append(events, Event{At: events[step].At, Kind: StepsClock}), Rules{}).Findings, want, "a step at event %d", step)
 	}
 }

@@ -88,6 +88,10 @@ func TestWhatExcusesNothing(t *testing.T) {
 	requireFindings(t, "I47", Node, acked+outage+"+5s;8 runs - 2;8 got loop/a 2")
 	requireFindings(t, "I47", Node, acked+"+5s;0 revived - 3000;1 got loop/a 2")
 	requireFindings(t, "", Node, acked+"0 revived - 3000;1 got loop/a 2")
+	const moved, sends = "4 listens q/y;1 ended;4 deaf q/- 1;", "2 sends archive/s.1 0 0 fast;"
+	requireFindings(t, "", Node, moved+sends+"+3s;2 sent s.1")
+	requireFindings(t, "I56", Node, moved+sends+"+5s;2 sent s.1")
+	requireFindings(t, "I56", Node, moved+"0 healed;"+sends+"+3s;2 sent s.1")
 }
 
 func TestWhoIsEntitled(t *testing.T) {

@@ -5,6 +5,10 @@ import "time"
 // fastConfirmLimit is how long a transient publish may take on a node that has Config.FastTransient and its lease.
 const fastConfirmLimit = time.Second
 
+// stuckTime is how long an exclusive queue without a reader may hold up its publishers. A client's next queue has none while its binding
+// waits for a dead node.
+const stuckTime = 3 * time.Second
+
 // checkService finds what has happened to a process although it was entitled to be spared.
 func checkService(r *Result, h *record) {
 	deniedf := func(invariant int, e Event, format string, args ...any) {
@@ -15,6 +19,7 @@ func checkService(r *Result, h *record) {
 	}
 	started, sent := map[string]Event{}, map[string]Event{} // by the name of a job, and of a transient message
 	var healed time.Time
+	confirmLimit := fastConfirmLimit
 	for _, e := range h.events {
 		switch e.Kind {
 		case Loses, Cancelled:
@@ -35,6 +40,7 @@ func checkService(r *Result, h *record) {
 			right := Session
 			if e.Count == ByClient {
 				right = Connections
+				confirmLimit = fastConfirmLimit + stuckTime
 			}
 			if entitled(e.Process, right, e.Queue, e.At, e.At) {
 				deniedf(55, e, "has ended, although its owner was spared: %s", e.Text)
@@ -49,7 +55,7 @@ func checkService(r *Result, h *record) {
 				continue
 			}
 			r.TimedConfirms++
-			if took := e.At.Sub(began.At); e.Kind == NotSent || took > fastConfirmLimit {
+			if took := e.At.Sub(began.At); e.Kind == NotSent || took > confirmLimit {
 				deniedf(56, e, "is %s after %v, on a node with its lease: %s", e.Kind, took, e.Text)
 			}
 		case Healed:
@@ -57,6 +63,7 @@ func checkService(r *Result, h *record) {
 				r.Unexcused++
 			}
 			healed = e.At
+			confirmLimit = fastConfirmLimit
 		}
 	}
 }
