@@ -140,5 +140,5 @@ func (c *amqpClient) listen(queue string) {
 	if len(closed) > 0 {
 		why = fmt.Sprint(<-closed)
 	}
-	c.app.emit(history.Event{Kind: history.Deaf, Queue: queue, Count: history.ByClient, Text: why})
+	c.app.emit(history.Event{Kind: history.Deaf, Queue: queue, Count: history.ByClient, To: peerOf(c.socket).Addr(), Text: why})
 }

@@ -46,9 +46,8 @@ func parse(t *testing.T, broker Role, text string) (events []Event) {
 		}
 		at = at.Add(2 * time.Second)
 		e := Event{Consumer: 1, Group: metadataGroup}
-		if n, err := fmt.Sscan(line, &e.Process, &e.Kind, &e.Name, &e.Count, &e.Failures, &e.Text); n < 2 {
-			t.Fatalf("%q: %v", line, err)
-		}
+		n, err := fmt.Sscan(line, &e.Process, &e.Kind, &e.Name, &e.Count, &e.Failures, &e.Text)
+		require.GreaterOrEqual(t, n, 2, "%q: %v", line, err)
 		if queue, name, ok := strings.Cut(e.Name, "/"); ok {
 			e.Queue = queue
 			e.Name = name

@@ -15,9 +15,8 @@ import (
 func parseJob(t *testing.T, text string) (events []Event) {
 	for i, line := range strings.Split(text, ";") {
 		e := Event{At: time.Unix(int64(1000+i), 0), Name: "job"}
-		if n, err := fmt.Sscan(line, &e.Run, &e.Kind, &e.Call, &e.Text); n < 2 {
-			t.Fatalf("%q: %v", line, err)
-		}
+		n, err := fmt.Sscan(line, &e.Run, &e.Kind, &e.Call, &e.Text)
+		assert.GreaterOrEqual(t, n, 2, "%q: %v", line, err)
 		if e.Text == "-" {
 			e.Text = TimeIsUp
 		}

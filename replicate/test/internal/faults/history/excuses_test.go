@@ -63,6 +63,7 @@ func TestEachExcuseHasAnOwner(t *testing.T) {
 		{"I53", Node, 1, 3, "4 connects 1;4 sends archive/s.1 1 0 fast;+0s;4 sent s.1;X ended;0 settled"},
 		{"I54", Node, 4, 5, twoSent + "2 heard q/s.2 1;2 heard q/s.1 1;0 settled"},
 		{"I55", Node, 2, 3, "2 listens q/y;" + cut + ";2 deaf q/-"},
+		{"I55", Node, 3, 1, "2 listens q/y;X ended;2 deaf q/3 1"},
 		{"I56", Node, 2, 3, "2 sends archive/s.1 0 0 fast;" + cut + ";2 sent s.1"},
 	} {
 		at := func(process int) string { return strings.ReplaceAll(c.history, "X", fmt.Sprint(process)) }

@@ -42,7 +42,8 @@ func checkService(r *Result, h *record) {
 				right = Connections
 				confirmLimit = fastConfirmLimit + stuckTime
 			}
-			if entitled(e.Process, right, e.Queue, e.At, e.At) {
+			server := h.timeline.processAt(e.To, e.At) // of an AMQP client
+			if entitled(e.Process, right, e.Queue, e.At, e.At) && (server == 0 || entitled(server, right, e.Queue, e.At, e.At)) {
 				deniedf(55, e, "has ended, although its owner was spared: %s", e.Text)
 			}
 		case Sends:
