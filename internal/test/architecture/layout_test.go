@@ -232,7 +232,7 @@ var layout = map[string]struct {
 	"amqp": {below: true, imports: []string{
 		".", "amqp", "internal/clock", "internal/rabbitmq/amqpnote", "internal/credential", "internal/outbound", "internal/server/accept",
 		"internal/rabbitmq/amqpdefs", "internal/rabbitmq/amqpargs", "internal/errtext",
-		"engine", "internal/rabbitmq/amqpprop",
+		"engine", "internal/rabbitmq/amqpprop", "internal/chans",
 		"internal/backend", "internal/model", // for the ack deadline of a delivery
 		"internal/route", // for the variants of a binding
 	}, tests: append([]string{"admin", "storage", "remote", "internal/rabbitmq/amqpprop", "internal/topology"}, testModules...)},

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
@@ -16,15 +18,10 @@ import (
 // lastNode is a single process that acts like a node without a quorum: a deletion waits in vain, and the node's lease lapses meanwhile.
 type lastNode struct {
 	relayingBackend
-	deletions atomic.Int32
+	lapses atomic.Uint32
 }
 
-func (n *lastNode) Session() model.SessionID {
-	if n.deletions.Load() > 0 {
-		return 0
-	}
-	return n.relayingBackend.Session()
-}
+func (n *lastNode) Traits() backend.Traits { return backend.Traits{Lapses: n.lapses.Load()} }
 
 type relayingBackend interface {
 	backend.Backend
@@ -32,8 +29,8 @@ type relayingBackend interface {
 }
 
 func (n *lastNode) Delete(ctx context.Context, _ model.RemoveOnly, _ []model.Declaration) error {
-	n.deletions.Add(1)
 	<-ctx.Done()
+	n.lapses.Store(1)
 	return ctx.Err()
 }
 
@@ -42,16 +39,18 @@ func TestShutdownWithoutAQuorumDoesNotWaitForEachClient(t *testing.T) {
 		parts := backend.PartsOf(first.b)
 		node := &lastNode{relayingBackend: parts.Backend.(relayingBackend)}
 		parts.Backend = node
-		srv, err := New(parts, Config{Lease: time.Minute, MaxClients: 3})
+		const clients = len(chans.NameLocks{}) + 1 // so that two of them need the same lock
+		srv, err := New(parts, Config{Lease: time.Minute, MaxClients: clients})
 		require.NoError(first, err)
-		for _, name := range []string{"a", "b", "c"} {
+		for i := range clients {
 			c := &guardedClient{rawClient: &rawClient{T: first.T, b: first.b, srv: srv, end: make(chan protocol.End, 1)}}
 			require.NoError(c, c.greet(helloWith()).Refusal)
 			go c.readAnswers() // ends with the connection
-			q := model.Settings{Name: name, Transient: true, Exclusive: true}
+			q := model.Settings{Name: strconv.Itoa(i), Transient: true, Exclusive: true}
 			mustAsk(c, protocol.Declare, protocol.Declarations{All: []model.Declaration{q}})
 		}
+		began := time.Now()
 		require.NoError(first, srv.Shutdown(first.Context()))
-		require.EqualValues(first, 1, node.deletions.Load())
+		require.Less(first, time.Since(began), 2*exclusiveTimeout)
 	})
 }
