@@ -15,7 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// exclusiveTimeout limits the waits for declaring or deleting exclusive queues in which no client takes part.
+// exclusiveTimeout limits the deletion of exclusive queues. A declaration gets at least as long, and more while its client still waits.
 const exclusiveTimeout = 10 * time.Second
 
 // declare checks ds and calls change, which may create them. In the log an exclusive queue belongs to the server's broker, so the session
@@ -50,7 +50,7 @@ func (c *session) declare(ctx context.Context, ds []model.Declaration, change fu
 	return err
 }
 
-// lastingAtLeast returns a context that ends with ctx, but not within a duration.
+// lastingAtLeast returns a context that ends with ctx, but no sooner than after d.
 func lastingAtLeast(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	lasting, cancel := context.WithCancel(context.Background())
 	timer := time.AfterFunc(d, func() { // its goroutine ends with either context
