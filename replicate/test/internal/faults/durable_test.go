@@ -48,9 +48,8 @@ func TestDurableJobs(t *testing.T) {
 				}
 			}
 			t.Logf("%+v\n%d faults: %v", sum, outcome{Faults: faults}.faults(), faults)
-			if !sum.HasAllOutcomes() || min(sum.RacesWon, sum.RacesLost, sum.Conflicts, sum.Retried, sum.Replayed, sum.TimedWaits) == 0 {
-				t.Error("one kind of event has never happened")
-			}
+			rarest := min(sum.RacesWon, sum.RacesLost, sum.Conflicts, sum.Retried, sum.Replayed, sum.TimedWaits)
+			require.True(t, sum.HasAllOutcomes() && rarest > 0, "one kind of event has never happened")
 		})
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 // These tests measure real processes. They need root, and times are judged only against the bounds that flags give.
@@ -29,9 +31,7 @@ var (
 
 func checkBound(t *testing.T, figures map[string]float64, name string, bound time.Duration) {
 	t.Helper()
-	if bound > 0 && figures[name] > bound.Seconds()*1000 {
-		t.Errorf("%s is %.0f ms, want at most %v", name, figures[name], bound)
-	}
+	require.False(t, bound > 0 && figures[name] > bound.Seconds()*1000, "%s is %.0f ms, want at most %v", name, figures[name], bound)
 }
 
 func TestLeaders(t *testing.T) {
@@ -85,9 +85,7 @@ func TestScaleOut(t *testing.T) {
 	var first map[string]float64
 	for size := range strings.SplitSeq(*scaleNodes, ",") {
 		nodes, err := strconv.Atoi(size)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		figures := mustPass(t, spec{SetUp: "three", Real: true, Scenario: "scale", Size: nodes, Duration: *scaleFor}).Figures
 		if first == nil {
 			first = figures
