@@ -77,10 +77,13 @@ func (r *run) fillOneDisk() {
 	r.drainBacklog()
 }
 
+// hinderNodes is for faults that fill all disks. They never fill at once, so a majority with room can degrade the fullest node.
+func (r *run) hinderNodes() (release func()) {
+	return r.hinder(filter(r.brokers(), func(m *member) bool { return m.args.Role == app.Node })...)
+}
+
 func (r *run) fillAllDisks() {
-	if r.has(cluster) { // One node may run out of prepared segments, and be degraded, while the others still have a quorum.
-		defer r.hinder(r.brokers()...)()
-	}
+	defer r.hinderNodes()()
 	r.takeSpace(r.brokers(), "a publish gets ErrDiskFull", func() bool {
 		_, full := r.storeSegments(r.anyMember(), 1)
 		return full
@@ -95,6 +98,7 @@ func (r *run) fillAllDisks() {
 func (r *run) fillDisksWithBacklog() {
 	const room = 3 * app.ReservedSegments
 	r.withoutChurn(func() {
+		defer r.hinderNodes()()
 		for _, m := range r.brokers() {
 			m.volume.Fill(room * int64(r.world.SegmentBytes()))
 		}
@@ -155,10 +159,9 @@ func (r *run) compact() {
 	p := m.process
 	r.disturb()
 	r.until("Compact returns", settleLimit, func() bool { return len(reply) > 0 || m.process != p })
-	if len(reply) == 0 {
-		return
-	}
-	if err := (<-reply).Err; err != "" && undisturbed {
-		r.failf("Compact has failed: %s", err)
+	if len(reply) > 0 && undisturbed {
+		if err := (<-reply).Err; err != "" {
+			r.failf("Compact has failed: %s", err)
+		}
 	}
 }
