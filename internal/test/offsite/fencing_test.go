@@ -132,9 +132,10 @@ func TestPausedOwnerRenewsADeletedLease(t *testing.T) {
 		next := h.another().start("b")
 		elapse(2 * time.Minute)
 		entries := len(h.bucket.Names("lease/"))
-		h.bucket.SetRule(only(buckettest.Read, "lease/", buckettest.Fate{Fault: buckettest.Fails}))
 
-		paused.open()
+		// An attempt that finds the entry of an earlier one would have to read it. So those stay at the gate, and only the next one lands.
+		defer paused.open()
+		h.bucket.SetRule(only(buckettest.Read, "lease/", buckettest.Fate{Fault: buckettest.Fails}))
 		waiting, cancel := context.WithTimeout(ctx, 15*time.Second)
 		defer cancel()
 		_, err = sub.Next(waiting)
