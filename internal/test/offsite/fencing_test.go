@@ -135,7 +135,12 @@ func TestPausedOwnerRenewsADeletedLease(t *testing.T) {
 
 		// An attempt that finds the entry of an earlier one would have to read it. So those stay at the gate, and only the next one lands.
 		defer paused.open()
-		h.bucket.SetRule(only(buckettest.Read, "lease/", buckettest.Fate{Fault: buckettest.Fails}))
+		h.bucket.SetRule(func(r buckettest.Request) buckettest.Fate {
+			if r.Is(buckettest.Read, "lease/") || r.Is(buckettest.Create, links) { // Either would also show the successor.
+				return buckettest.Fate{Fault: buckettest.Fails}
+			}
+			return buckettest.Fate{}
+		})
 		waiting, cancel := context.WithTimeout(ctx, 15*time.Second)
 		defer cancel()
 		_, err = sub.Next(waiting)
