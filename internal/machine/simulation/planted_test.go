@@ -242,8 +242,8 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	},
 	{
 		"the last to come is active next", "internal/machine/ledger/singleactive.go",
-		"c.priority > best.priority) {",
-		"c.priority >= best.priority) {",
+		"c.priority > best.priority) {\n\t\t\tbest = c\n\t\t\tif c.priority == r.topPriority {",
+		"c.priority >= best.priority) {\n\t\t\tbest = c\n\t\t\tif false {",
 	},
 	{
 		"a consumer is active only after the dispatch", "internal/machine/apply.go",
