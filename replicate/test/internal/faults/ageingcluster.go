@@ -38,17 +38,13 @@ func (r *run) ageingFaults() (all []fault) {
 		all = append(all,
 			faultNamed("broken links"), faultNamed(network[round%len(network)]), faultNamed(sick[round%len(sick)]), ends[round%len(ends)])
 	}
-	for i := range all {
-		all[i].alone = true
-	}
 	return all
 }
 
 // ageCluster runs three nodes and a client for Duration. They begin on the program Previous.
 func (r *run) ageCluster() {
-	length := r.Duration
-	end := time.Now().Add(length)
-	r.Faults = int(length/ageingInterval) + 1 // for the number of flows
+	end := time.Now().Add(r.Duration)
+	r.Faults = int(r.Duration/ageingInterval) + 1 // for the number of flows
 	r.beginOnPrevious()
 	faults := r.ageingFaults()
 	r.Duration = 0 // or each fault would last that long
@@ -56,6 +52,7 @@ func (r *run) ageCluster() {
 	all := levels.Samples{}
 	for i := 0; time.Now().Before(end); i++ {
 		next := time.Now().Add(ageingInterval)
+		faults[i].alone = true
 		r.inflictNumber(i, faults[i])
 		if i%4 == 3 {
 			r.sampleOpen(all, r.members[0])
@@ -82,6 +79,7 @@ func (r *run) beginOnPrevious() {
 	w.Program = r.Previous
 	r.rules.TracedFrom = time.Now().Add(r.Duration)
 	r.drawSteadyPlan()
+	r.plan.LetterBursts = false // A new leader knows the order of deaths only once all nodes are upgraded.
 	r.begin()
 	r.setMode(func(m *app.Mode) { m.Graphs += graphsPerFault })
 	r.wait(min(r.Duration/10, time.Minute))
@@ -97,6 +95,7 @@ func (r *run) beginOnPrevious() {
 	r.mode.Load = false
 	r.rules.TracedFrom = time.Now()
 	r.plan.Durable.Submitters = 1
+	r.plan.LetterBursts = true
 	r.Loops = true
 	r.planLoops()
 	r.Transient = true
