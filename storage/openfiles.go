@@ -16,7 +16,7 @@ import (
 // A segment's file is opened when it is used. To make room, the file that was read least recently is closed, unless it is
 //   - in use by a call,
 //   - written but not yet fsynced: a write-back error is only certain to be reported through a descriptor that was open at the time, or
-//   - pinned: the writer's segment and the next spares, so that appends continue in a process that has run out of descriptors.
+//   - pinned: the writer's segment and the spares, so that appends continue in a process that has run out of descriptors.
 //
 // A file is closed permanently before it is renamed or removed. A late reader therefore gets an error and looks the record up again, and no
 // segmentFile ever opens a name that now belongs to another file.
@@ -25,8 +25,9 @@ const (
 	maxOpenSegments = 128
 	descriptorShare = 8 // by default a log uses at most an eighth of the process's descriptors for segments
 
-	// maxPinnedSpares limits the optional pins. The writer and the preallocator may add one each, which leaves two files for readers.
-	maxPinnedSpares = 4
+	// pinnedShare limits the optional pins to half of the open files. The writer and the preallocator may add one each, which leaves at
+	// least two files for readers.
+	pinnedShare = 2
 	// filesKeptForReaders is the number of idle files that are never closed in order to create a file. Draining the backlog takes priority
 	// over adding to it.
 	filesKeptForReaders = 2
@@ -284,13 +285,14 @@ func (f *segmentFile) unpin() {
 	f.setPinnedLocked(false)
 }
 
-// pinSpare pins the file of a spare segment, or unpins it if maxPinnedSpares other files are pinned.
+// pinSpare pins the file of a spare segment, or unpins it if other files have all the optional pins.
 func (f *segmentFile) pinSpare() error {
+	most := f.all.limit / pinnedShare
 	f.all.mu.Lock()
-	if f.all.pinned > maxPinnedSpares {
+	if f.all.pinned > most {
 		f.setPinnedLocked(false)
 	}
-	room := f.all.pinned < maxPinnedSpares
+	room := f.all.pinned < most
 	f.all.mu.Unlock()
 	if !room {
 		return nil

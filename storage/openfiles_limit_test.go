@@ -292,7 +292,46 @@ func TestKeepWithoutDescriptor(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// Of many spares only the first are open. Records that were accepted for another one wait until it can be opened.
+// The program takes each descriptor that the log frees. A spare that was closed meanwhile would stop the writer, and with it all acks.
+func TestSparesStayOpenWithoutDescriptors(t *testing.T) {
+	var lacking atomic.Bool
+	o := crashOptions(&FaultFS{FS: &MemFS{}, Rule: func(op, _ string, _ int) error {
+		if lacking.Load() && (op == "open" || op == "create") {
+			return syscall.EMFILE
+		}
+		return nil
+	}})
+	o.OpenSegments = maxOpenSegments
+	o.Spare = 40
+	a := newApp()
+	require.NoError(t, a.open("d", o, nil))
+	testenv.Until(t, func() bool { return a.log.Stats().Spares == o.Spare })
+	lacking.Store(true)
+	for range o.Spare { // Each attempt closes some files.
+		_, err := a.log.dir.openEvicting(a.log.dir.join(formatName))
+		require.ErrorIs(t, err, syscall.EMFILE)
+	}
+
+	var err error
+	for err == nil {
+		err = a.append(op{size: 600, sync: true})
+	}
+	require.ErrorIs(t, err, ErrNoDescriptor)
+	testenv.Until(t, func() bool {
+		a.log.state.Lock()
+		defer a.log.state.Unlock()
+		return a.log.appender.idleLocked() || a.log.disk.writerWaitsLocked()
+	})
+	require.NoError(t, a.append(op{drop: 1}))
+	require.NoError(t, a.wait())
+	require.LessOrEqual(t, a.log.Stats().Spares, 1)
+
+	lacking.Store(false)
+	require.NoError(t, a.check())
+	require.NoError(t, a.log.Close())
+}
+
+// Spares take at most half of the open files. Records that were accepted for another one wait until it can be opened.
 func TestWriterWaitsForDescriptor(t *testing.T) {
 	files := &limitedFS{FS: &MemFS{}}
 	o := fewFiles(files)
