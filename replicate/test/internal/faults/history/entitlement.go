@@ -142,7 +142,7 @@ func (m *moment) isAway(l *life, s *standing, matters func(group int) bool) bool
 
 // serves reports whether a running process reaches brokers that can answer it.
 func (m *moment) serves(s *standing, right Right, matters func(group int) bool) bool {
-	if s.hindrances > 0 {
+	if s.hindrances > 0 || s.apart && right == Session { // each end of a chain deletes the exclusive queues of the other
 		return false
 	}
 	lacks := func(s *standing) bool { return s.is(Node) && (s.outside || s.shaken && right != Service) }

@@ -111,6 +111,7 @@ func TestWhoIsEntitled(t *testing.T) {
 		{Node, Session, isolated + "1 mends 2;+0s;1 mends 3", "12345"},
 		{Node, Session, isolated + "+3s", "23"},
 		{Node, Session, "1 breaks 2;+1m", "12345"},
+		{Node, Session, "6 runs - 6;0 healed;2 leads;1 breaks 6;+0s;1 breaks 3;+0s;2 breaks 3;+3s", "2"}, // the chain 1, 2, 6, 3
 		{Node, Session, "1 hindered;+3s", ""},
 		{Node, Session, "1 hindered;2 leads;+3s", "23"},
 		{Node, Session, twoMore + split, ""},

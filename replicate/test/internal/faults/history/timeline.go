@@ -56,6 +56,7 @@ type standing struct {
 	outvoted          bool
 	fresh             bool // the process has started in this episode
 	outside           bool // it is a node or a server, and cannot take part now
+	apart             bool // the network is broken, and would be whole without it, as at either end of a chain
 	shaken            bool // it has been outside in this episode, so it may not have caught up
 }
 
@@ -64,7 +65,8 @@ func (s *standing) able() bool { return s.running && !s.stopping && s.hindrances
 // Add takes the next event.
 func (t *Timeline) Add(e Event) {
 	if t.lives == nil {
-		*t = Timeline{moments: []moment{{}}, lives: map[int]*life{}, groups: map[string][]int{}}
+		first := moment{broken: map[[2]netip.Addr]Defect{}, leaders: map[int]*life{}}
+		*t = Timeline{moments: []moment{first}, lives: map[int]*life{}, groups: map[string][]int{}}
 	}
 	switch l := t.lives[e.Process]; {
 	case e.Kind == Delivers && !slices.Contains(t.groups[e.Queue], e.Group):
@@ -122,15 +124,10 @@ func (t *Timeline) change(e Event) {
 
 // next returns a copy of m for a later time. The events of real processes overtake each other, so at may be earlier.
 func (m *moment) next(at time.Time) moment {
-	next := moment{at: at, powerLost: m.powerLost, members: slices.Clone(m.members)}
-	if at.Before(m.at) {
-		next.at = m.at
+	return moment{
+		at: later(at, m.at), powerLost: m.powerLost,
+		members: slices.Clone(m.members), broken: maps.Clone(m.broken), leaders: maps.Clone(m.leaders),
 	}
-	next.broken = map[[2]netip.Addr]Defect{}
-	next.leaders = map[int]*life{}
-	maps.Copy(next.broken, m.broken)
-	maps.Copy(next.leaders, m.leaders)
-	return next
 }
 
 // member returns the standing of a member that does not run if m has none with that number.
@@ -176,6 +173,7 @@ func (m *moment) findOutsiders() {
 	for i := range m.members {
 		s := &m.members[i]
 		s.outside = !s.is(Client) && !s.able() || slices.Contains(cut, s.life)
+		s.apart = len(cut) > 0 && n.without(s.life).Whole()
 		s.shaken = s.is(Node) && (s.shaken || s.outside)
 	}
 }
