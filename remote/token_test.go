@@ -10,6 +10,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
+	"net"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -123,6 +124,47 @@ func TestATokenIsRenewedInItsSession(t *testing.T) {
 			require.InDelta(s, 8, calls.Load(), 1, name)
 		})
 	}
+}
+
+// breakingConn breaks at the next read after breaks is set, and loses what it has read.
+type breakingConn struct {
+	net.Conn
+	breaks *atomic.Bool
+}
+
+func (c breakingConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if c.breaks.Swap(false) {
+		return 0, errors.Join(net.ErrClosed, c.Close())
+	}
+	return n, err
+}
+
+// The client resumes its session with the old token, and only then learns that the server had accepted the new one.
+func TestARenewalOutlastsTheLossOfItsAnswer(t *testing.T) {
+	inBubble(t, func(s *testServer) {
+		s.start(bourse.Queue{Name: "q"})
+		var breaks, renews atomic.Bool
+		c, err := remote.Dial(ctx, "site:1", remote.Options{
+			Dialer: func(ctx context.Context, network, address string) (net.Conn, error) {
+				conn, err := s.Dial(ctx, network, address)
+				return breakingConn{conn, &breaks}, err
+			},
+			NewToken: func(context.Context) (string, error) {
+				if !renews.Swap(true) {
+					return tokenFor(remotetest.Secret, 61*time.Second), nil
+				}
+				breaks.Store(true)
+				return tokenFor(remotetest.Secret, time.Hour), nil
+			},
+		})
+		require.NoError(s, err)
+		s.Cleanup(func() { require.NoError(s, c.Close()) })
+		job := s.runJob(c)
+		brokertest.Elapse(2 * time.Minute)
+		require.NoError(s, context.Cause(job.ctx))
+		require.Equal(s, 2, s.dials())
+	})
 }
 
 func TestARefusedClientGetsANewToken(t *testing.T) {

@@ -111,7 +111,11 @@ func (s *Server) handshake(conn *connection, local bool, end func()) error {
 	welcome := protocol.Welcome{Refusal: err, Elsewhere: errors.Is(err, errElsewhere), Version: protocol.Version}
 	welcome.Features = protocol.RefusalFeatures()
 	if err == nil {
-		c.setToken(id)
+		if hello.Resume == c.secret {
+			c.token.extend(id)
+		} else {
+			c.setToken(id)
+		}
 		welcome = protocol.Welcome{
 			Version: protocol.Version, Features: c.features(), Session: c.secret, Received: c.link.Received(), Lease: s.Lease,
 			Resumable: !local, MaxBodyBytes: int(s.maxBodyBytes.Load()), Now: s.clock.Now(), Health: s.backend.Health(),

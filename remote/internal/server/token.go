@@ -50,7 +50,11 @@ func (id identity) state() protocol.TokenState {
 	return state
 }
 
-// sessionToken is the token that the client of a session has shown last.
+func (id identity) outlasts(other identity) bool {
+	return !other.expires.IsZero() && (id.expires.IsZero() || id.expires.After(other.expires))
+}
+
+// sessionToken is the token with which a session ends.
 type sessionToken struct {
 	mu sync.Mutex // guards the fields below; leaf lock
 	identity
@@ -62,6 +66,16 @@ func (t *sessionToken) describe(s *backend.ClientStats) {
 	defer t.mu.Unlock()
 	s.TokenExpires = t.expires
 	s.PreviousSecret = t.previousSecret
+}
+
+// extend takes the token with which a client resumes its session, if that lasts longer. The answer to a renewal may have been lost with the
+// connection. The client then shows its old token, gets that answer, and relies on the new one.
+func (t *sessionToken) extend(id identity) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if id.outlasts(t.identity) {
+		t.identity = id
+	}
 }
 
 // setToken makes the session end when the token of id expires, and no longer with its earlier token.
