@@ -163,7 +163,9 @@ func (r *run) inflict(f fault) {
 	f.run(r)
 	r.disturb()
 	r.heal()
-	r.removeCanaries()
+	if r.current.canaries {
+		r.succeed(r.brokers()[0], app.Order{Verb: app.SetCanaries, Count: 0})
+	}
 	r.checkDataKept()
 	r.checkSameBroker()
 	r.checkReactions()

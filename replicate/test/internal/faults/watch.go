@@ -31,6 +31,8 @@ const (
 	rerouteLimit = 15 * time.Second
 	// canaryLimit is how long a canary may take from then on. It allows for an election, or for a connection that has to be replaced.
 	canaryLimit = 5 * time.Second
+	// orderLimit is how long a node holds its dead letters back for an earlier one, which may be stuck at a node that is cut off.
+	orderLimit = 10 * time.Second
 
 	watchInterval = 500 * time.Millisecond
 )
@@ -39,7 +41,8 @@ const (
 type watch struct {
 	*run
 	duration        time.Duration
-	began, repaired time.Time // zero until then
+	began, repaired time.Time                // zero until then
+	extra           map[string]time.Duration // by queue: how much longer than canaryLimit a canary may take
 
 	read        int                // the events so far
 	canaries    map[string]*canary // by name: those that are not judged yet
@@ -51,6 +54,7 @@ type watch struct {
 // canary is what has become of one.
 type canary struct {
 	publisher             *member // nil until the event of its publish is read
+	queue                 string
 	sent, confirmed, came time.Time
 }
 
@@ -91,6 +95,7 @@ func (w *watch) last() {
 	w.sayf("it lasts %v, under watch", w.duration)
 	if !w.network().Whole() { // a node that has a relay is never replaced
 		w.mayOutlast(w.duration)
+		w.extra = map[string]time.Duration{app.DyingCanaries: orderLimit}
 	}
 	w.serveUntil(w.began.Add(w.duration))
 	w.awaitLinksNamed()
@@ -154,6 +159,7 @@ func (w *watch) noteCanary(e history.Event) {
 	switch c := w.canaries[e.Name]; {
 	case e.Kind == history.CanarySent:
 		c.publisher = w.members[slices.IndexFunc(w.members, func(m *member) bool { return m.args.Member == e.Member })]
+		c.queue = e.Queue
 		c.sent = e.At
 	case e.Kind == history.CanaryConfirmed:
 		c.confirmed = e.At
@@ -220,25 +226,17 @@ func (w *watch) judgeCanaries(before time.Time) (complete bool) {
 			continue
 		}
 		must, due := w.owes(c.publisher)
-		late := due && time.Since(c.sent) > w.limit(canaryLimit)
-		switch {
+		switch waited := time.Since(c.sent); {
 		case c.done():
 			delete(w.canaries, name)
-		case late && c.confirmed.IsZero():
+		case due && waited > w.limit(canaryLimit) && c.confirmed.IsZero():
 			w.unservedf("%v has no confirm for %s", c.publisher, name)
-		case late:
+		case due && waited > w.limit(canaryLimit+w.extra[c.queue]):
 			w.unservedf("%s of %v is confirmed and has reached no consumer", name, c.publisher)
 		case must && c.sent.Before(before):
 			complete = false
-			w.outcome.noteMost("slowest canary of an entitled node, s", time.Since(c.sent).Seconds())
+			w.outcome.noteMost("slowest canary of an entitled node, s", waited.Seconds())
 		}
 	}
 	return complete
-}
-
-// removeCanaries is called when all has healed.
-func (r *run) removeCanaries() {
-	if r.current.canaries {
-		r.succeed(r.brokers()[0], app.Order{Verb: app.SetCanaries})
-	}
 }
