@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func (s *site) failFlow(f flow.Flow, deaths int) {
@@ -54,6 +55,7 @@ func TestFlowRecovery(t *testing.T) {
 	s.check(s.takeStep().Reject("declined again"))
 	_, err := flow.Wait(s.ctx, s.b, "order-2")
 	s.check(err)
+	testenv.Until(t, func() bool { return s.stats("q").Dying == 0 }) // the flow fails before its job is parked
 	_, err = s.b.Purge(s.ctx, bourse.ParkingQueue)
 	s.check(err)
 	p.refresh()
