@@ -163,9 +163,7 @@ func (r *run) inflict(f fault) {
 	f.run(r)
 	r.disturb()
 	r.heal()
-	if r.current.canaries {
-		r.succeed(r.brokers()[0], app.Order{Verb: app.SetCanaries, Count: 0})
-	}
+	r.removeCanaries()
 	r.checkDataKept()
 	r.checkSameBroker()
 	r.checkReactions()

@@ -31,8 +31,6 @@ const (
 	rerouteLimit = 15 * time.Second
 	// canaryLimit is how long a canary may take from then on. It allows for an election, or for a connection that has to be replaced.
 	canaryLimit = 5 * time.Second
-	// orderLimit is how long a node holds its dead letters back for an earlier one, which may be stuck at a node that is cut off.
-	orderLimit = 10 * time.Second
 
 	watchInterval = 500 * time.Millisecond
 )
@@ -41,8 +39,7 @@ const (
 type watch struct {
 	*run
 	duration        time.Duration
-	began, repaired time.Time                // zero until then
-	extra           map[string]time.Duration // by queue: how much longer than canaryLimit a canary may take
+	began, repaired time.Time // zero until then
 
 	read        int                // the events so far
 	canaries    map[string]*canary // by name: those that are not judged yet
@@ -54,7 +51,6 @@ type watch struct {
 // canary is what has become of one.
 type canary struct {
 	publisher             *member // nil until the event of its publish is read
-	queue                 string
 	sent, confirmed, came time.Time
 }
 
@@ -95,7 +91,6 @@ func (w *watch) last() {
 	w.sayf("it lasts %v, under watch", w.duration)
 	if !w.network().Whole() { // a node that has a relay is never replaced
 		w.mayOutlast(w.duration)
-		w.extra = map[string]time.Duration{app.DyingCanaries: orderLimit}
 	}
 	w.serveUntil(w.began.Add(w.duration))
 	w.awaitLinksNamed()
@@ -159,7 +154,6 @@ func (w *watch) noteCanary(e history.Event) {
 	switch c := w.canaries[e.Name]; {
 	case e.Kind == history.CanarySent:
 		c.publisher = w.members[slices.IndexFunc(w.members, func(m *member) bool { return m.args.Member == e.Member })]
-		c.queue = e.Queue
 		c.sent = e.At
 	case e.Kind == history.CanaryConfirmed:
 		c.confirmed = e.At
@@ -226,17 +220,25 @@ func (w *watch) judgeCanaries(before time.Time) (complete bool) {
 			continue
 		}
 		must, due := w.owes(c.publisher)
-		switch waited := time.Since(c.sent); {
+		late := due && time.Since(c.sent) > w.limit(canaryLimit)
+		switch {
 		case c.done():
 			delete(w.canaries, name)
-		case due && waited > w.limit(canaryLimit) && c.confirmed.IsZero():
+		case late && c.confirmed.IsZero():
 			w.unservedf("%v has no confirm for %s", c.publisher, name)
-		case due && waited > w.limit(canaryLimit+w.extra[c.queue]):
+		case late:
 			w.unservedf("%s of %v is confirmed and has reached no consumer", name, c.publisher)
 		case must && c.sent.Before(before):
 			complete = false
-			w.outcome.noteMost("slowest canary of an entitled node, s", waited.Seconds())
+			w.outcome.noteMost("slowest canary of an entitled node, s", time.Since(c.sent).Seconds())
 		}
 	}
 	return complete
+}
+
+// removeCanaries is called when all has healed.
+func (r *run) removeCanaries() {
+	if r.current.canaries {
+		r.succeed(r.brokers()[0], app.Order{Verb: app.SetCanaries})
+	}
 }
