@@ -68,8 +68,8 @@ func (t *sessionToken) describe(s *backend.ClientStats) {
 	s.PreviousSecret = t.previousSecret
 }
 
-// extend takes the token with which a client resumes its session, if that lasts longer. The answer to a renewal may have been lost with the
-// connection. The client then shows its old token, gets that answer, and relies on the new one.
+// extend is called when a client resumes its session. If the reply to a renewal was lost, the client still shows its old token, but relies
+// on the new one once the reply is sent again. So the token that it shows counts only if it expires later than that of the session.
 func (t *sessionToken) extend(id identity) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
