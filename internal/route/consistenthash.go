@@ -38,7 +38,7 @@ type hashTargets struct{ sortedList[hashTarget] }
 // change returns the targets after the binding b was added (n is 1) or removed (n is -1). A target without bindings is removed.
 func (ts hashTargets) change(b *binding, n int) hashTargets {
 	t := hashTarget{name: b.targetName(), queue: b.queue, point: hashPoint(b.targetName(), b.queue != 0)}
-	if c, i, found := ts.find(t, compareHashTarget); found {
+	if c, i, found := findSorted(ts.sortedList, t, compareHashTarget); found {
 		t = ts.sortedList[c][i]
 	}
 	if b.Weight < 0 {
@@ -47,10 +47,10 @@ func (ts hashTargets) change(b *binding, n int) hashTargets {
 		t.weight += uint64(int64(n*b.Weight) * int64(max(b.WeightFactor, 1)))
 	}
 	if t.weight == 0 && t.drains == 0 {
-		left, _ := ts.without(t, compareHashTarget)
+		left, _ := withoutSorted(ts.sortedList, t, compareHashTarget)
 		return hashTargets{left}
 	}
-	return hashTargets{ts.with(t, compareHashTarget)}
+	return hashTargets{withSorted(ts.sortedList, t, compareHashTarget)}
 }
 
 // pick returns the target for key; nil if there is none, or all are drained.

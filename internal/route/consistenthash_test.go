@@ -22,7 +22,7 @@ func hashSet(weights ...int) hashTargets {
 	for i, w := range weights {
 		name := fmt.Sprintf("queue-%d", i)
 		t := hashTarget{name: name, queue: QueueID(i + 2), point: hashPoint(name, true), weight: uint64(w)}
-		ts = hashTargets{ts.with(t, compareHashTarget)}
+		ts = hashTargets{withSorted(ts.sortedList, t, compareHashTarget)}
 	}
 	return ts
 }

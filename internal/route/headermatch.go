@@ -115,7 +115,7 @@ func (x headerIndex) under(pair uint64) sortedList[*binding] {
 }
 
 func (x headerIndex) list(pair uint64, b *binding) {
-	btree.ReplaceOrInsert(x.tree, listed{pair, x.under(pair).with(b, compareBinding)})
+	btree.ReplaceOrInsert(x.tree, listed{pair, withSorted(x.under(pair), b, compareBinding)})
 }
 
 // add lists b.
@@ -138,7 +138,7 @@ func (x headerIndex) add(b *binding) {
 func (x headerIndex) rarest(list []criterion) (pair uint64) {
 	least := -1
 	for i := range list {
-		n := x.under(list[i].pair).len()
+		n := lenSorted(x.under(list[i].pair))
 		if list[i].value.tag == tagNil {
 			n += MaxBindings
 		}
@@ -159,7 +159,7 @@ func (x headerIndex) remove(b *binding) {
 }
 
 func (x headerIndex) unlist(pair uint64, b *binding) {
-	switch left, was := x.under(pair).without(b, compareBinding); {
+	switch left, was := withoutSorted(x.under(pair), b, compareBinding); {
 	case !was:
 	case len(left) == 0:
 		btree.Delete(x.tree, listed{pair: pair})

@@ -102,10 +102,10 @@ func TestHeadersAgreeWithNaive(t *testing.T) {
 // tried returns how many bindings of exchange "h" a message is compared with.
 func tried(top *declarations, headers map[string]any) int {
 	ex, _ := top.exchange("h")
-	n := ex.headers.under(noPair).len()
+	n := lenSorted(ex.headers.under(noPair))
 	for name, v := range headers {
 		f, _ := plainForm(v)
-		n += ex.headers.under(pairOf(name, &f)).len() + ex.headers.under(pairOf(name, &headerValue{})).len()
+		n += lenSorted(ex.headers.under(pairOf(name, &f))) + lenSorted(ex.headers.under(pairOf(name, &headerValue{})))
 	}
 	return n
 }

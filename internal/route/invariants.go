@@ -42,7 +42,7 @@ func (t *Table) Check() {
 // them will do, because the choice depends on the earlier bindings.
 func (ex *exchange) checkHeaders() {
 	has := func(pair uint64, b *binding) bool {
-		_, _, found := ex.headers.under(pair).find(b, compareBinding)
+		_, _, found := findSorted(ex.headers.under(pair), b, compareBinding)
 		return found
 	}
 	for b := range btree.All(ex.bindings) {

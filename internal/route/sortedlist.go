@@ -7,10 +7,12 @@ const chunkItems = 256
 
 // sortedList is a sorted list in chunks, none of which is empty. It is immutable: a change copies one chunk and the list of chunks. A tree
 // would do too, but its iterator takes a function, which would move the walk of a message to the heap.
+//
+// It has no methods, which the compiler would compile again in every package that imports bourse; see package btree.
 type sortedList[T any] [][]T
 
-// find returns the chunk that holds x, or to which it belongs, and the place of x in it.
-func (l sortedList[T]) find(x T, compare func(a, b T) int) (chunk, place int, found bool) {
+// findSorted returns the chunk that holds x, or to which it belongs, and the place of x in it.
+func findSorted[T any](l sortedList[T], x T, compare func(a, b T) int) (chunk, place int, found bool) {
 	chunk, found = slices.BinarySearchFunc(l, x, func(c []T, x T) int { return compare(c[0], x) })
 	if found || len(l) == 0 {
 		return chunk, 0, found
@@ -20,12 +22,12 @@ func (l sortedList[T]) find(x T, compare func(a, b T) int) (chunk, place int, fo
 	return chunk, place, found
 }
 
-// with returns the list with x, in place of its equal if there is one.
-func (l sortedList[T]) with(x T, compare func(a, b T) int) sortedList[T] {
+// withSorted returns the list with x, in place of its equal if there is one.
+func withSorted[T any](l sortedList[T], x T, compare func(a, b T) int) sortedList[T] {
 	if len(l) == 0 {
 		return sortedList[T]{{x}}
 	}
-	c, i, found := l.find(x, compare)
+	c, i, found := findSorted(l, x, compare)
 	if found {
 		next := slices.Clone(l)
 		next[c] = slices.Clone(l[c])
@@ -44,9 +46,9 @@ func (l sortedList[T]) with(x T, compare func(a, b T) int) sortedList[T] {
 	return next
 }
 
-// without returns the list without the item that equals x. It returns false if there was none.
-func (l sortedList[T]) without(x T, compare func(a, b T) int) (sortedList[T], bool) {
-	c, i, found := l.find(x, compare)
+// withoutSorted returns the list without the item that equals x. It returns false if there was none.
+func withoutSorted[T any](l sortedList[T], x T, compare func(a, b T) int) (sortedList[T], bool) {
+	c, i, found := findSorted(l, x, compare)
 	if !found {
 		return l, false
 	}
@@ -58,8 +60,8 @@ func (l sortedList[T]) without(x T, compare func(a, b T) int) (sortedList[T], bo
 	return next, true
 }
 
-// len returns the number of items.
-func (l sortedList[T]) len() int {
+// lenSorted returns the number of items.
+func lenSorted[T any](l sortedList[T]) int {
 	n := 0
 	for _, chunk := range l {
 		n += len(chunk)

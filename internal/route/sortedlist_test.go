@@ -21,21 +21,21 @@ func TestSortedListKeepsOrder(t *testing.T) {
 		at := func(i int) item { return item{i * step % 9973, i} }
 		var list sortedList[item]
 		for i := range n {
-			list = list.with(at(i), compare)
+			list = withSorted(list, at(i), compare)
 		}
 		full, before := list, slices.Concat(list...)
 		require.True(t, slices.IsSortedFunc(before, compare))
 		require.Len(t, before, n)
-		require.Equal(t, n, list.len())
+		require.Equal(t, n, lenSorted(list))
 
 		other := item{at(n / 2).key, -1}
-		changed := list.with(other, compare)
-		require.Equal(t, n, changed.len())
+		changed := withSorted(list, other, compare)
+		require.Equal(t, n, lenSorted(changed))
 		require.Contains(t, slices.Concat(changed...), other)
-		_, was := list.without(item{key: 9973}, compare)
+		_, was := withoutSorted(list, item{key: 9973}, compare)
 		require.False(t, was)
 		for i := range n {
-			list, was = list.without(at(i), compare)
+			list, was = withoutSorted(list, at(i), compare)
 			require.True(t, was)
 			for _, chunk := range list {
 				require.NotEmpty(t, chunk)
@@ -43,7 +43,7 @@ func TestSortedListKeepsOrder(t *testing.T) {
 			}
 		}
 		require.Empty(t, list)
-		_, was = list.without(at(0), compare)
+		_, was = withoutSorted(list, at(0), compare)
 		require.False(t, was)
 		require.Equal(t, before, slices.Concat(full...), "the old list changed")
 	})
@@ -52,7 +52,7 @@ func TestSortedListKeepsOrder(t *testing.T) {
 func TestSortedListSharesChunks(t *testing.T) {
 	var list sortedList[int]
 	for i := range 100 * chunkItems {
-		list = list.with(2*i, cmp.Compare)
+		list = withSorted(list, 2*i, cmp.Compare)
 	}
 	shared := func(next sortedList[int]) (n int) {
 		for _, chunk := range next {
@@ -62,7 +62,7 @@ func TestSortedListSharesChunks(t *testing.T) {
 		}
 		return n
 	}
-	require.GreaterOrEqual(t, shared(list.with(chunkItems+1, cmp.Compare)), len(list)-1)
-	less, _ := list.without(chunkItems, cmp.Compare)
+	require.GreaterOrEqual(t, shared(withSorted(list, chunkItems+1, cmp.Compare)), len(list)-1)
+	less, _ := withoutSorted(list, chunkItems, cmp.Compare)
 	require.GreaterOrEqual(t, shared(less), len(list)-1)
 }
