@@ -313,3 +313,13 @@ func TestUnackedList(t *testing.T) {
 		}
 	})
 }
+
+func TestATransactionSettlesADeliveryOnce(t *testing.T) {
+	p := newTestServer(t, jobs).connect()
+	p.enqueue("jobs", "a")
+	tag := p.get("jobs").DeliveryTag
+	p.call(method{ID: frame.TxSelect}, frame.TxSelectOk)
+	p.ack(tag)
+	p.send(method{ID: frame.BasicAck, DeliveryTag: tag}, method{ID: frame.ChannelFlow, Active: true}) // whose answer must not come
+	p.closed(preconditionFailed, "unknown delivery tag 1")
+}

@@ -35,6 +35,16 @@ func TestBudgetShares(t *testing.T) {
 		"the default holds nine million messages even if no block of the backlog is packed")
 }
 
+func TestHistoriesYieldTheirMemoryToMessages(t *testing.T) {
+	g := &Gate{maxCount: 100, maxBytes: 1 << 30, afterFunc: never}
+	g.memory.open(MinMemory)
+	require.EqualValues(t, MinMemory/8, g.HistoryRoom())
+	g.AddUsage(model.MemoryUsage{Messages: g.memory.low - 100})
+	require.EqualValues(t, 100, g.HistoryRoom())
+	g.AddUsage(model.MemoryUsage{Messages: 200})
+	require.Zero(t, g.HistoryRoom())
+}
+
 // A broker that is full of IDs, which no consumer frees, admits one message at a time.
 func TestBudgetOfIDs(t *testing.T) {
 	g := &Gate{maxCount: 100, maxBytes: 1 << 30, afterFunc: never}
