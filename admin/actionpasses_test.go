@@ -15,6 +15,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // polling serves a request, and calls polled whenever the handler checks its context.
@@ -45,6 +46,7 @@ func TestCancelReachesMessagesThatBecomeDue(t *testing.T) {
 			for _, query := range []string{"all=true", "state=ready&state=delayed", "header=even"} {
 				for _, selects := range []bool{false, true} {
 					t.Run(fmt.Sprint(shards, transient, query, selects), func(t *testing.T) {
+						testenv.SkipUnlessSampled(t, 6)
 						f, body := newFixture(t, bourse.Queue{Name: "q", Shards: shards}), ""
 						f.sendMany("q", 300, bourse.Message{Delay: time.Hour, Transient: transient})
 						if selects {

@@ -113,6 +113,7 @@ func TestSinceAMark(t *testing.T) {
 }
 
 func TestScansAreBounded(t *testing.T) {
+	testenv.NotQuick(t)
 	f := newFixture(t, bourse.Queue{Name: "many", Transient: true}, bourse.Queue{Name: "large", Transient: true})
 	f.send("many", make([]bourse.Message, admin.MaxScanMessages)...)
 	f.sendMany("large", admin.MaxScanBytes>>23, bourse.Message{Body: make([]byte, 1<<23)})

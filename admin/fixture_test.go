@@ -19,6 +19,11 @@ import (
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
+func TestMain(m *testing.M) {
+	testenv.CollectRarely()
+	m.Run()
+}
+
 // fixture is a broker with a stopped clock, and its handler. Every response is checked against openapi.json.
 type fixture struct {
 	t     *testing.T

@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -156,7 +157,9 @@ func TestClosedBroker(t *testing.T) {
 	}
 }
 
-func TestSamplingEnds(t *testing.T) {
+func TestSamplingEnds(t *testing.T) { synctest.Test(t, testSamplingEnds) }
+
+func testSamplingEnds(t *testing.T) {
 	clock := brokertest.NewClock()
 	b := brokertest.Open(t, bourse.Options{Clock: clock})
 	tick := func() { brokertest.Advance(t, b, clock, 5*time.Second) }

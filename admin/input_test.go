@@ -112,6 +112,7 @@ func TestHarmlessInputIsAccepted(t *testing.T) {
 }
 
 func TestOversizeDefinitions(t *testing.T) {
+	testenv.NotQuick(t)
 	f := newFixture(t)
 	declared := httptest.NewRequest(http.MethodPost, "/definitions", iotest.ErrReader(io.ErrUnexpectedEOF))
 	declared.ContentLength = admin.MaxDefinitionsBytes + 1
@@ -202,6 +203,7 @@ func TestTimes(t *testing.T) {
 }
 
 func TestOversizeInputIsRefusedWhileItIsRead(t *testing.T) {
+	testenv.NotQuick(t)
 	const size = 31 << 20
 	f := newFixture(t, bourse.Queue{Name: "q"})
 	f.send("q", bourse.Message{})

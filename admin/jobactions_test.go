@@ -388,9 +388,15 @@ func TestEveryActionOnAJobInEveryState(t *testing.T) {
 				if name == "promote by ID" && kind != "status" && kind != "shards" { // It needs Queue.Status.
 					continue
 				}
-				t.Run(fmt.Sprintf("%s/%s/%s/HTTP", name, state, kind), func(t *testing.T) { tryJobAction(t, a, state, kind, true) })
+				t.Run(fmt.Sprintf("%s/%s/%s/HTTP", name, state, kind), func(t *testing.T) {
+					testenv.SkipUnlessSampled(t, 6)
+					tryJobAction(t, a, state, kind, true)
+				})
 				if a.call != nil {
-					t.Run(fmt.Sprintf("%s/%s/%s/Go", name, state, kind), func(t *testing.T) { tryJobAction(t, a, state, kind, false) })
+					t.Run(fmt.Sprintf("%s/%s/%s/Go", name, state, kind), func(t *testing.T) {
+						testenv.SkipUnlessSampled(t, 6)
+						tryJobAction(t, a, state, kind, false)
+					})
 				}
 			}
 		}

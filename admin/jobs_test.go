@@ -28,7 +28,10 @@ var tracked = bourse.Queue{Name: "q", Status: bourse.StatusMemory{Window: time.H
 // nearAndFar runs a test on a broker, and on a client of one.
 func nearAndFar(t *testing.T, test func(*testing.T, *fixture), ds ...bourse.Declaration) {
 	t.Run("local", func(t *testing.T) { test(t, newFixture(t, ds...)) })
-	t.Run("remote", func(t *testing.T) { test(t, newFixture(t, ds...).dialled(remote.ServerOptions{})) })
+	t.Run("remote", func(t *testing.T) {
+		testenv.SkipUnlessSampled(t, 3)
+		test(t, newFixture(t, ds...).dialled(remote.ServerOptions{}))
+	})
 }
 
 func (f *fixture) take(queue string) *bourse.Delivery {

@@ -20,6 +20,7 @@ import (
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/test/ordertest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -262,6 +263,7 @@ func TestSelectionsWarnOfFlows(t *testing.T) {
 }
 
 func TestSearchOfALargeJobTakesLittleMemory(t *testing.T) {
+	testenv.NotQuick(t)
 	f := newFixture(t, bourse.JobQueue("q"))
 	body := []byte(`{"Rows":[` + strings.Repeat(`{"a":1},`, 15<<20/8) + `{"a":"Ann"}]}`)
 	f.send("q", bourse.Message{ID: "large", Body: body})

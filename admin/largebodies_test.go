@@ -19,6 +19,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // stalledWriter blocks until resume is closed, and keeps only a checksum.
@@ -35,6 +36,7 @@ func (w *stalledWriter) Write(p []byte) (int, error) {
 }
 
 func TestLargeResponsesShareABudget(t *testing.T) {
+	testenv.NotQuick(t)
 	const clients, size = 12, 1 << 20
 	for _, path := range []string{"messages/1/body", "messages/1", "messages?preview=2000000", "arrivals?preview=2000000"} {
 		t.Run(path, func(t *testing.T) {

@@ -108,6 +108,7 @@ func TestOverviewOfManyQueues(t *testing.T) {
 }
 
 func TestHistoryOfADay(t *testing.T) {
+	testenv.NotQuick(t)
 	f := newFixture(t, bourse.Queue{Name: "q"})
 	f.sendMany("q", 90, bourse.Message{})
 	f.clock.Advance(30 * time.Second)

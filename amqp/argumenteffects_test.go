@@ -287,7 +287,7 @@ func (b earlierBackend) Declare(ctx context.Context, ds []model.Declaration) err
 }
 
 func TestEarlierDeclarationsAreUpgraded(t *testing.T) {
-	parts := backend.PartsOf(withOldMember(brokertest.Open(t, bourse.Options{})))
+	parts := backend.PartsOf(brokertest.WithOldMember(brokertest.Open(t, bourse.Options{})))
 	earlier := earlierBackend{parts.Backend, make(chan struct{})}
 	b, _ := backend.NewBroker(earlier, parts.Clock, parts.Log).(*bourse.Broker)
 	s := serveBroker(t, b, Options{})

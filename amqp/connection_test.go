@@ -321,6 +321,8 @@ func TestShutdownTellsAClientThatHoldsADelivery(t *testing.T) {
 }
 
 func TestRemoteBrokerLosesItsServer(t *testing.T) {
+	testenv.NotQuick(t)
+	t.Parallel()
 	far := brokertest.Open(t, bourse.Options{}, jobs)
 	s := serveBroker(t, remotetest.Dial(t, remotetest.Serve(t, far, remote.ServerOptions{})), Options{})
 	consumer, owner := s.connect(), s.connect()

@@ -9,7 +9,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 )
 
 func TestRedeliveriesDoNotStarveNormalPriority(t *testing.T) {
@@ -212,4 +214,9 @@ func TestABindingIsValidatedBeforeTheOwnerOfItsQueue(t *testing.T) {
 	s.connect().refused(bind("hash", "heavy"), preconditionFailed, "not a weight")
 	s.connect().refused(bind("amq.headers", "", "x-match", "any"), resourceLocked, "locked")
 	s.connect().refused(bind("hash", "1"), resourceLocked, "locked")
+}
+
+// twoPriorityServer creates quorum queues with the priorities of RabbitMQ 4.2.
+func twoPriorityServer(t *testing.T) *testServer {
+	return serveBroker(t, brokertest.WithOldMember(brokertest.Open(t, bourse.Options{})), Options{})
 }

@@ -21,6 +21,11 @@ import (
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
+func TestMain(m *testing.M) {
+	testenv.CollectRarely()
+	m.Run()
+}
+
 var ctx = context.Background()
 
 type method = frame.Method
@@ -354,4 +359,10 @@ func table(fields ...any) frame.Table {
 		}
 	}
 	return t
+}
+
+func settingsOf(t testing.TB, b *bourse.Broker, name string) bourse.Queue {
+	q, err := b.QueueContext(t.Context(), name)
+	require.NoError(t, err)
+	return q
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -37,6 +38,7 @@ func withSmallLimit(t *testing.T, f func(t *testing.T, s *testServer, connect fu
 }
 
 func TestLargeDeliveriesShareABudget(t *testing.T) {
+	testenv.NotQuick(t)
 	for _, c := range []struct {
 		name          string
 		distinct      bool

@@ -117,7 +117,7 @@ func TestAReadableHeaderIsNotParked(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b := brokertest.Open(t, bourse.Options{})
 			if c.oldMember {
-				b = withOldMember(b)
+				b = brokertest.WithOldMember(b)
 			}
 			s := serveBroker(t, b, Options{Discard: true})
 			p := s.connect()

@@ -102,6 +102,7 @@ func TestRefusedPublishes(t *testing.T) {
 }
 
 func TestFullDisk(t *testing.T) {
+	testenv.NotQuick(t)
 	fs := new(storage.MemFS)
 	opts := bourse.Options{Engine: brokertest.OnFS(t, fs), Compression: bourse.CompressOff}
 	s := serveBroker(t, brokertest.Open(t, opts, jobs), Options{})

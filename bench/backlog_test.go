@@ -6,11 +6,13 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: a round with a deep queue does what its figures claim. Method: afterwards each message of the floor was stored and acked once, and
 // the broker has no backlog; a second round reuses the space of the first.
 func TestBacklog(t *testing.T) {
+	testenv.NotQuick(t)
 	b := openForTest(t, Config{Messages: floorMessages, Duration: 20 * time.Millisecond})
 	var all Backlogs
 	for range 2 {

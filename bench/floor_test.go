@@ -11,11 +11,14 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 const floorMessages = 5000
 
 func TestFloorStores(t *testing.T) {
+	testenv.NotQuick(t)
 	b := openForTest(t, Config{Messages: floorMessages})
 	for _, s := range Scenarios() {
 		var acks int
@@ -85,6 +88,7 @@ func readFloor(t *testing.T, b *Bench, published, acked map[uint64]int) {
 }
 
 func TestFloorEndsWithItsFile(t *testing.T) {
+	testenv.NotQuick(t)
 	b := openForTest(t, Config{Messages: floorMessages})
 	for _, s := range Scenarios() {
 		if s.Latency || s.Memory {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/boursetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 var (
@@ -220,6 +221,9 @@ func TestFailuresShowWhatWasThere(t *testing.T) {
 		}, `1 messages of "q" were consumed before they could be seen`},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name == "endless retries" {
+				testenv.NotQuick(t)
+			}
 			require.Contains(t, failure(t, c.test, bourse.Queue{Name: "q", MaxRetries: bourse.NoLimit}, bourse.Queue{Name: "r"}), c.want)
 		})
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/boursemq/bourse/boursetest"
 	"github.com/boursemq/bourse/durable"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: once a handler has gone on from a failed step, later runs take the same branch, and one that only reports the failure still gets
@@ -278,6 +279,7 @@ func TestAShutdownStartsNoOtherBranch(t *testing.T) {
 }
 
 func TestFailuresHaveALimitOfTheirOwn(t *testing.T) {
+	testenv.NotQuick(t)
 	calls := 0
 	b := start(t, func(ctx context.Context, r *durable.Run) error {
 		for {

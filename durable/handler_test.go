@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: each mistake of a handler has a stated result, and none skips or repeats work silently. Method: boursetest, whose clock skips the
@@ -130,6 +131,7 @@ func TestWhatNoRetryCuresIsDeadAtOnce(t *testing.T) {
 		}, "declined", 0, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
+			testenv.SkipUnlessSampled(t, 2)
 			calls := 0
 			b := start(t, func(ctx context.Context, r *durable.Run) error { return c.run(ctx, r, &calls) })
 			require.Len(t, b.RunAll(), 1)

@@ -22,6 +22,7 @@ import (
 // Method: real handlers on a directory. The default size is scaled up to the million; -v shows the figures.
 // With fewer jobs, the 130 KB that the purge itself leaves on the heap would distort the last comparison.
 func TestAMillionSuspendedJobs(t *testing.T) {
+	testenv.NotQuick(t)
 	const million, defaultLimit = 1_000_000, 512 << 20
 	if invariant.Costly {
 		t.Skip("the assertions decode 100 journals for each of millions of commands")

@@ -1,3 +1,5 @@
+//go:build ci || long
+
 package examples_test
 
 // Goal: whoever copies an HTTP server from the examples or the docs gets one that a slow client cannot hold open indefinitely.

@@ -1,3 +1,5 @@
+//go:build ci || long
+
 package examples_test
 
 // Goal: the service in shop/ stays as short as the manual says, and stops cleanly. Method: its lines are counted, and it runs as a process

@@ -20,6 +20,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // spy counts the calls to a backend.
@@ -75,6 +76,7 @@ func ackOne(t *testing.T, b *bourse.Broker) {
 }
 
 func TestABlockedBatchWaitsQuietly(t *testing.T) {
+	testenv.NotQuick(t)
 	const jobs, limit = 4200, 100
 	brokertest.Bubble(t, bourse.Options{}, blocking(limit), func(t *testing.T, b *bourse.Broker) {
 		spied, calls := spyOn(b)

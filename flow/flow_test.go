@@ -133,6 +133,7 @@ func TestWrongCalls(t *testing.T) {
 
 // A long chain, given backwards, takes several calls. It survives restarts, and so do the results.
 func TestFlowSurvivesRestarts(t *testing.T) {
+	testenv.NotQuick(t)
 	const n = 4200
 	ctx, opts := t.Context(), bourse.Options{Dir: t.TempDir()}
 	var steps []flow.Step

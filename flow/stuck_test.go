@@ -67,6 +67,10 @@ func statusOf(t *testing.T, b *bourse.Broker, id string) flow.Status {
 }
 
 func TestDowntimeLeavesAnOpenBatchAlone(t *testing.T) {
+	synctest.Test(t, testDowntimeLeavesAnOpenBatchAlone)
+}
+
+func testDowntimeLeavesAnOpenBatchAlone(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		clock, fs, log := bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)), &storage.MemFS{}, &logged{}
 		open := func() *bourse.Broker {
@@ -169,6 +173,7 @@ func TestDoneStepsBlockNoPublisher(t *testing.T) {
 
 // Three stuck batches exceed MaxDoneBytes. Their callbacks still get all results.
 func TestStuckFlowsKeepAwaitedResults(t *testing.T) {
+	testenv.NotQuick(t)
 	const jobs = flow.MaxDoneBytes * 2 / 5 / model.MaxResultBytes
 	opts, queues := bourse.Options{MemoryLimit: 64 << 20}, []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Queue{Name: "calls"}}
 	brokertest.Bubble(t, opts, queues, func(t *testing.T, b *bourse.Broker) {
@@ -198,7 +203,9 @@ func TestStuckFlowsKeepAwaitedResults(t *testing.T) {
 	})
 }
 
-func TestARetriedAddLogsADifference(t *testing.T) {
+func TestARetriedAddLogsADifference(t *testing.T) { synctest.Test(t, testARetriedAddLogsADifference) }
+
+func testARetriedAddLogsADifference(t *testing.T) {
 	ctx, log := t.Context(), &logged{}
 	b := brokertest.Open(t, bourse.Options{Logger: log.logger()}, bourse.Queue{Name: "q"})
 	_, err := flow.Start(ctx, b, one(step("a")))

@@ -22,6 +22,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 	"github.com/boursemq/bourse/storage"
@@ -114,6 +115,7 @@ func TestHandlersPublishAtEveryLimit(t *testing.T) {
 	}{"memory": {littleMemory, bourse.ErrMemoryFull}, "disk": {lowDisk, bourse.ErrDiskFull}} {
 		for way := range publishingHandlers(nil, next) {
 			t.Run(limit+"/"+way, func(t *testing.T) {
+				testenv.SkipUnlessSampled(t, 4)
 				hereAndRemote(t, c.opts, func(t *testing.T, b *bourse.Broker) {
 					require.NoError(t, b.Declare(ctx, bourse.JobQueue("first"), bourse.JobQueue("next")))
 					_, err := firstJob.SubmitBatch(ctx, b, make([][]byte, jobs))
@@ -136,6 +138,7 @@ func TestHandlersPublishAtEveryLimit(t *testing.T) {
 
 // The first stage fills the reserve for handlers, and the later stages must still get through.
 func TestAPipelineDrainsWithinTwiceTheMemoryLimit(t *testing.T) {
+	testenv.NotQuick(t)
 	const successors = 5
 	hereAndRemote(t, littleMemory, func(t *testing.T, b *bourse.Broker) {
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "a"}, bourse.Queue{Name: "b"}, bourse.Queue{Name: "c"}))
@@ -165,6 +168,7 @@ func TestAPipelineDrainsWithinTwiceTheMemoryLimit(t *testing.T) {
 
 // The successors wait behind the jobs that have yet to publish theirs, so no handler that waits for room would ever get any.
 func TestSuccessorsBeyondTheReserveDoNotStallTheirQueue(t *testing.T) {
+	testenv.NotQuick(t)
 	const jobs = 100
 	hereAndRemote(t, littleMemory, func(t *testing.T, b *bourse.Broker) {
 		require.NoError(t, b.Declare(ctx, bourse.JobQueue("first")))
@@ -187,6 +191,7 @@ func TestSuccessorsBeyondTheReserveDoNotStallTheirQueue(t *testing.T) {
 
 // No context tells the publishes of such a loop from those of other publishers.
 func TestASubscriptionPassesMessagesOnAtTheMemoryLimit(t *testing.T) {
+	testenv.NotQuick(t)
 	onDisk := func(t *testing.T) bourse.Options {
 		return bourse.Options{Engine: brokertest.OnFS(t, new(storage.MemFS)), MemoryLimit: leastMemory}
 	}

@@ -18,9 +18,15 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/storage"
 )
+
+func TestMain(m *testing.M) {
+	testenv.CollectRarely()
+	m.Run()
+}
 
 var ctx = context.Background()
 

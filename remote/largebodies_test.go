@@ -18,6 +18,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -111,6 +112,7 @@ var readers = map[string]func(b *bourse.Broker, queue string) []byte{
 }
 
 func TestLargeMessagesShareABudget(t *testing.T) {
+	testenv.NotQuick(t)
 	for name, read := range readers {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(s *testServer) {

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // stubbornHandlers ignore their contexts. Each returns when it gets a value from finish.
@@ -91,6 +92,7 @@ func TestStoppingWaitsForHandlersOfALostSession(t *testing.T) {
 	for name, lose := range losses {
 		for _, returns := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, returns=%v", name, returns), func(t *testing.T) {
+				testenv.SkipUnlessSampled(t, 3)
 				inBubble(t, func(s *testServer) {
 					s.start(bourse.Queue{Name: "q", AckDeadline: time.Hour})
 					brokertest.Send(s, s.b, "q", "job")

@@ -18,6 +18,7 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // failBacklog takes b beyond a limit of 8 MiB, with jobs whose errors share neither a beginning nor an end.
@@ -33,6 +34,7 @@ func failBacklog(t *testing.T, b *bourse.Broker, queue string) {
 }
 
 func TestAnOutageBlocksNoShortQueue(t *testing.T) {
+	testenv.NotQuick(t)
 	if invariant.Costly {
 		t.Skip("all messages are looked at after each command")
 	}

@@ -60,6 +60,7 @@ func TestAnOwnerHandsOverWithoutAFailure(t *testing.T) {
 
 // Like cron scripts: each opens the directory, enqueues and leaves, and any of them may be the owner for a moment.
 func TestManyComeAndGo(t *testing.T) {
+	testenv.NotQuick(t)
 	dir := t.TempDir()
 	var scripts sync.WaitGroup
 	const n, each = 6, 5
@@ -142,6 +143,7 @@ func TestARemovedDirectoryIsNotMadeAgain(t *testing.T) {
 }
 
 func TestADeletedSocketIsReplaced(t *testing.T) {
+	testenv.NotQuick(t)
 	dir := t.TempDir()
 	owner := share(t, dir)
 	require.NoError(t, os.Remove(filepath.Join(dir, "bourse.sock")))
@@ -199,4 +201,13 @@ func TestTheSocketAdmitsWhoMayOpenTheDirectory(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, info.Mode().Perm())
 	}
+}
+
+// share opens dir until the end of the test.
+func share(t *testing.T, dir string) *bourse.Broker {
+	t.Helper()
+	b, err := remote.Share(t.Context(), bourse.Options{Dir: dir})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, b.Close()) })
+	return b
 }

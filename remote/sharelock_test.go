@@ -17,6 +17,7 @@ import (
 
 // Goal: a shared directory keeps a single owner even if somebody deletes the files in it that look stale. Method: as in share_test.go.
 func TestADeletedLockMakesNoSecondOwner(t *testing.T) {
+	testenv.NotQuick(t)
 	for _, names := range [][]string{{"LOCK"}, {"LOCK", "bourse.sock"}} {
 		dir := t.TempDir()
 		owner := share(t, dir)

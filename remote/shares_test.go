@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestAQueueInMemoryBlocksOnlyItsOwnPublishers(t *testing.T) {
@@ -109,6 +110,7 @@ func TestADurableBacklogEndsNoExclusiveQueue(t *testing.T) {
 }
 
 func TestABrokerInMemoryKeepsItsLimit(t *testing.T) {
+	testenv.NotQuick(t)
 	synctest.Test(t, func(t *testing.T) {
 		grown := brokertest.HeapGrowth()
 		b := brokertest.Open(t, bourse.Options{MemoryLimit: leastMemory}, bourse.JobQueue("q"))

@@ -233,6 +233,7 @@ func TestAutoExtendCoversALargeAckAndPublish(t *testing.T) {
 
 // The jobs wait in the queue's buffer and in the link for much longer than their deadline. Their results then fill the other direction.
 func TestManyMediumJobsCrossASlowLink(t *testing.T) {
+	testenv.NotQuick(t)
 	n := testenv.Size(100, 1000)
 	for name, opts := range map[string]bourse.WorkOptions{"prefetched": {Concurrency: 4, Prefetch: n}, "concurrent": {Concurrency: n}} {
 		t.Run(name, func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -40,6 +41,7 @@ func finishJob(t require.TestingT, b *bourse.Broker) {
 }
 
 func TestWaitsKeepNoCallOut(t *testing.T) {
+	testenv.NotQuick(t)
 	inBubble(t, func(s *testServer) {
 		s.start(withStatus)
 		b := s.client("a")

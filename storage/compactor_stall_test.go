@@ -81,6 +81,7 @@ func (p *syncProbe) AppendTo(dst []byte) []byte {
 // While the compactor copies live records, a publish waits for at most a few fsyncs, and none of them covers more than one step. The test
 // counts fsyncs and does not measure time. The compactor waits for each step, so at most one step precedes a publish and one follows it.
 func TestCompactionDelaysPublishesLittle(t *testing.T) {
+	testenv.NotQuick(t)
 	for range 20 { // on a busy machine the compactor may finish before the first publish
 		if publishBesideCompaction(t) > 0 {
 			return

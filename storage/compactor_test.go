@@ -282,6 +282,7 @@ func TestCompactionKeepsSpaceSmall(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			testenv.SkipUnlessSampled(t, 4)
 			check := func(t *testing.T) {
 				fs := &MemFS{Volatile: true}
 				k := newTestOwner()

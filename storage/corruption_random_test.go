@@ -23,7 +23,7 @@ import (
 // write.
 
 var (
-	damageOpens = flag.Int("damage.opens", testenv.Size(600, 3000), "opens of TestDamageDrawn, at least so many")
+	damageOpens = flag.Int("damage.opens", testenv.Size(testenv.Quick(300, 600), 3000), "opens of TestDamageDrawn, at least so many")
 	damageSeed  = flag.Int64("damage.seed", 0, "first seed of TestDamageDrawn; 0: that of testenv.Seed")
 )
 

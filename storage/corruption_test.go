@@ -97,7 +97,7 @@ func openMem(t *testing.T, fs *MemFS, name string) (File, int64) {
 }
 
 func TestDamage(t *testing.T) {
-	step := int64(testenv.Size(59, 19)) // One in this many bytes is corrupted; .ci/check storage/corruption corrupts each.
+	step := int64(testenv.Size(testenv.Quick(199, 59), 19)) // One in this many bytes is corrupted; .ci/check storage/corruption corrupts each.
 	if *damageOpens >= 10_000 {
 		step = 1
 	}

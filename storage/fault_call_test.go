@@ -24,7 +24,7 @@ import (
 // call failing, in a new directory or in one that a closed or killed log has left. The log is then closed and reopened without faults. The
 // model says what must be there, both then and after a power cut. .ci/check storage/faults runs it for longer.
 
-var faultPoints = flag.Int("faults.points", 300, "calls that TestEveryCallFails makes fail, at least so many")
+var faultPoints = flag.Int("faults.points", testenv.Quick(100, 300), "calls that TestEveryCallFails makes fail, at least so many")
 
 // callFault is a way in which a call fails. The fault is transient: the next call of the same kind succeeds.
 type callFault struct {
@@ -135,7 +135,7 @@ func failAt(t *testing.T, seed int64, c callFault, n int, counts *faultCounts) (
 func TestEveryCallFails(t *testing.T) {
 	defer invariant.WatchLocks()()
 	counts := faultCounts{ops: map[string]int{}}
-	step := testenv.Size(3, 1) // one call of so many fails
+	step := testenv.Size(testenv.Quick(11, 3), 1) // one call of so many fails
 	if *faultPoints >= 1000 {
 		step = 1
 	}

@@ -111,6 +111,7 @@ func stallAt(t *testing.T, seed int64, n int) string {
 }
 
 func TestEveryCallStalls(t *testing.T) {
+	testenv.NotQuick(t)
 	points, ops := 0, map[string]int{}
 	for seed := int64(0); points < *faultPoints/4 || needsSeed(seed, ops); seed++ {
 		for n, more := 1, true; more; n++ {

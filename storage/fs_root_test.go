@@ -58,6 +58,7 @@ var pathChanges = []struct {
 func TestLogStaysInItsDirectory(t *testing.T) {
 	for _, s := range pathChanges {
 		t.Run(s.name, func(t *testing.T) {
+			testenv.SkipUnlessSampled(t, 3)
 			if runtime.GOOS == "windows" && s.turn != nil && s.path != "data" {
 				t.Skip("Windows neither renames a directory with open files nor makes links for everybody")
 			}
@@ -113,6 +114,7 @@ func (h *held) rule(op, name string, _ int) error {
 }
 
 func TestNothingGoesByPath(t *testing.T) {
+	testenv.NotQuick(t)
 	dir := filepath.Join(t.TempDir(), "data")
 	files := &held{dir: dir}
 	files.FaultFS = &FaultFS{FS: OS, Rule: files.rule}

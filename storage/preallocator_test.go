@@ -18,6 +18,7 @@ import (
 // Commit frees all but the newest records, checkpoints are written concurrently, and readers read both kept and freed records.
 
 func TestReclaimBesideReaders(t *testing.T) {
+	testenv.NotQuick(t)
 	const window, total = 50, 20_000
 	var (
 		l       *Log

@@ -246,6 +246,7 @@ func TestReadAheadInterleaved(t *testing.T) {
 		{readers: 1000, row: 1, budget: 0, most: 1.001, wasted: 0.5},
 	} {
 		t.Run(fmt.Sprintf("%d readers, %d at once, %d bytes", test.readers, test.row, test.budget), func(t *testing.T) {
+			testenv.SkipUnlessSampled(t, 4)
 			if i%2 == 0 { // A plain test run takes every other row.
 				testenv.OnlyLong(t)
 			}
@@ -272,7 +273,7 @@ func TestReadAheadInterleaved(t *testing.T) {
 
 // Whatever is read in whatever order and size, and with whatever budget, is what was written.
 func TestReadAheadAnyOrder(t *testing.T) {
-	for seed := range int64(12) {
+	for seed := range int64(testenv.Quick(3, 12)) {
 		rng := rand.New(rand.NewSource(seed))
 		sizes := func(int) int {
 			switch rng.Intn(50) {

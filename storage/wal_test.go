@@ -23,6 +23,7 @@ import (
 
 // TestMain fails the package if a goroutine of a log outlives its Close.
 func TestMain(m *testing.M) {
+	testenv.CollectRarely()
 	code := m.Run()
 	ofLog := regexp.MustCompile(`storage\.\(\*(Log|writer|syncer|committer|preallocator|compactor)\)`)
 	stacks := make([]byte, 1<<20)

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 const scribbled = 0xEE
@@ -31,6 +33,7 @@ func TestTake(t *testing.T) {
 		"both":       {CacheBytes: 1 << 20, SegmentBytes: 1 << 20},
 	} {
 		t.Run(name, func(t *testing.T) {
+			testenv.SkipUnlessSampled(t, 3)
 			const n = 6000
 			c := newCollector()
 			o := o

@@ -1,3 +1,5 @@
+//go:build ci || long
+
 package main
 
 // Goal: a run that is killed repeatedly, while it enqueues and while it works, gets the same totals as an undisturbed run, and the next run

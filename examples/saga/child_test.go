@@ -1,3 +1,5 @@
+//go:build ci || long
+
 package main
 
 // The process that kill_test.go kills. It runs the shop on a directory, in virtual time, and asks its parent before it goes on from any

@@ -1,3 +1,5 @@
+//go:build ci || long
+
 package main
 
 // Goal: wherever the process dies, the card is charged once, the order is shipped or refunded as its review says, and no committed step

@@ -1,3 +1,5 @@
+//go:build ci || long
+
 package main
 
 // Goal: the program prints what its readers are told. Method: it runs in virtual time, and the output is compared.

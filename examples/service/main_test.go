@@ -1,3 +1,5 @@
+//go:build ci || long
+
 package main
 
 // Goal: the service does what its comment says. Method: run serves on a free port of loopback, with a directory of the test. What a

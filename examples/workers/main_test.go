@@ -1,3 +1,5 @@
+//go:build ci || long
+
 package main
 
 // Goal: the program accounts for every job, no deploy disturbs one, and no process or file is left behind, also after Ctrl-C. Method:

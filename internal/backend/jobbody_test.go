@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func decodedHasArg(body []byte, field, value string) bool {
@@ -143,6 +144,7 @@ func TestTextAcrossWindows(t *testing.T) {
 }
 
 func TestLargeBodiesAreSearchedInPlace(t *testing.T) {
+	testenv.NotQuick(t)
 	const size = 15 << 20
 	for name, c := range map[string]struct {
 		body  string

@@ -173,6 +173,7 @@ type (
 )
 
 func TestBytes(t *testing.T) {
+	testenv.NotQuick(t)
 	testBytes(t, "small", func(k uint64) small { return small{key: k} }, func(a, b small) bool { return a.key > b.key })
 	testBytes(t, "medium", func(k uint64) medium { return medium{key: k} }, func(a, b medium) bool { return a.key > b.key })
 	testBytes(t, "large", func(k uint64) large { return large{key: k} }, func(a, b large) bool { return a.key > b.key })

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // requireSound checks the invariants of a table.
@@ -69,7 +71,7 @@ func drawWide(r *rand.Rand, width int) (w wide) {
 func TestPackedTreeKeepsEveryNumber(t *testing.T) {
 	defer UseFullBlocks()()
 	for _, blockRows = range []int{4, maxBlockRows} {
-		for _, width := range []int{1, 3, 4, 8, 9, 33, 64} {
+		for _, width := range testenv.Sample(t, 4, []int{1, 3, 4, 8, 9, 33, 64}) {
 			r := rand.New(rand.NewPCG(1, uint64(width)))
 			tree, clone := newWide(), newWide()
 			var want, cloned []wide

@@ -70,8 +70,12 @@ func running(t *testing.T, dir string) testBroker {
 // everywhere runs f on the directory of filled: closed, running, shared and served.
 func everywhere(t *testing.T, f func(*testing.T, testBroker)) {
 	t.Run("closed", func(t *testing.T) { f(t, testBroker{t: t, dir: filled(t)}) })
-	t.Run("running", func(t *testing.T) { f(t, running(t, filled(t))) })
-	connected(t, f)
+	for name, open := range map[string]func(*testing.T, string) testBroker{"running": running, "shared": sharing, "served": dialled} {
+		t.Run(name, func(t *testing.T) {
+			testenv.SkipUnlessSampled(t, 4)
+			f(t, open(t, filled(t)))
+		})
+	}
 }
 
 func (p testBroker) args(args []string) []string {
@@ -454,6 +458,7 @@ func started(t *testing.T, args ...string) (out *screen, shows func(string), int
 }
 
 func TestTailAndTopFollow(t *testing.T) {
+	testenv.NotQuick(t)
 	dir := filled(t)
 	b := opened(t, dir)
 	var now atomic.Value

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func benched(t *testing.T, options string) (m benchResult) {
@@ -28,6 +30,7 @@ func benched(t *testing.T, options string) (m benchResult) {
 }
 
 func TestBench(t *testing.T) {
+	testenv.NotQuick(t)
 	m := benched(t, "-messages 500 -publishers 3 -consumers 2 -size 1.5KiB")
 	require.Equal(t, []any{int64(500), int64(500), 1536, "messages"}, []any{m.Confirmed, m.Consumed, m.Size, m.Ended})
 	require.GreaterOrEqual(t, benched(t, "-messages 20 -inflight 1 -consumers 0").Syncs, uint64(20), "one for each confirm")
@@ -65,6 +68,7 @@ func TestBenchCountsAStall(t *testing.T) {
 }
 
 func TestBenchInterrupted(t *testing.T) {
+	testenv.NotQuick(t)
 	dir := t.TempDir()
 	out, shows, interrupt := started(t, "bench", "-rate", "50", "-duration", "1h", "-dir", dir)
 	shows("confirmed/s")

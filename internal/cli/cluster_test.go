@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func answering(t *testing.T, text string) testBroker {
@@ -53,6 +54,7 @@ func TestANodeThatHasJustStartedGetsAdviceToo(t *testing.T) {
 }
 
 func TestClusterProbe(t *testing.T) {
+	testenv.NotQuick(t)
 	p := running(t, t.TempDir())
 	require.Contains(t, p.ok("cluster"), "single process")
 	require.Equal(t, "safe to stop\n", p.ok("cluster", "-probe", "safe-to-stop"))

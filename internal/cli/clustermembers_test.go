@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/resizetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func resizable(t *testing.T) (testBroker, *resizetest.Resizer) {
@@ -23,6 +24,7 @@ func resizable(t *testing.T) (testBroker, *resizetest.Resizer) {
 }
 
 func TestClusterRemove(t *testing.T) {
+	testenv.NotQuick(t)
 	p, cluster := resizable(t)
 	out, result := runInBackground(t, "cluster", "remove", "node3:7000", "-at", p.at)
 	out.await(t, "node 3: being removed: 0 of 2")

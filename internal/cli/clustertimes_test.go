@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // A node without a majority, which shows the member 2 as leaving.
@@ -41,6 +42,7 @@ func silentAfter(t *testing.T, answers int32) testBroker {
 
 // A command that ignored its limit would hang, or name another limit.
 func TestClusterCommandsEndAtTheirLimit(t *testing.T) {
+	testenv.NotQuick(t)
 	for _, command := range []string{"remove 2", "remove 2 -no-wait", "cancel-removal 2", "voters 3", "rebalance 3", "moves pause"} {
 		t.Run(command, func(t *testing.T) {
 			t.Parallel()

@@ -9,12 +9,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: bourse compact shrinks a directory, keeps all its messages, and reports what it could not do. Method: a directory with as much
 // garbage as an idle broker leaves; the output of dump before and after; the same errors as for the other commands.
 
 func TestCompact(t *testing.T) {
+	testenv.NotQuick(t)
 	dir := t.TempDir()
 	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
 	require.NoError(t, err)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 const (
@@ -136,6 +137,7 @@ func corruptFirst(t *testing.T, dir string) {
 }
 
 func TestServiceOpensAfterRoot(t *testing.T) {
+	testenv.NotQuick(t)
 	root, service := process{Umask: 0o077}, process{User: serviceUser, Umask: 0o022}
 	for name, c := range map[string]struct {
 		user int
@@ -214,6 +216,7 @@ func TestErrorNamesTheRemedy(t *testing.T) {
 }
 
 func TestFewDescriptors(t *testing.T) {
+	testenv.NotQuick(t)
 	few, dir, copies := process{Descriptors: 24}, t.TempDir(), t.TempDir()
 	few.run(t, exitOK, "fill", dir, "60")
 	segments, err := filepath.Glob(filepath.Join(dir, "*.log"))

@@ -86,6 +86,7 @@ func TestRecordShowsInterruptionAndUnknownKind(t *testing.T) {
 }
 
 func TestLargestSignal(t *testing.T) {
+	testenv.NotQuick(t)
 	p := testBroker{t: t, dir: filled(t)}
 	var shard string
 	p.with(func(b *bourse.Broker) {

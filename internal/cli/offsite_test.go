@@ -57,6 +57,7 @@ func (w withBucket) serveWhile(t *testing.T, dir, definitions string, f func()) 
 }
 
 func TestVirtualHostsInABucket(t *testing.T) {
+	testenv.NotQuick(t)
 	const before = `{"queues": [{"name": "q", "vhost": "/"}, {"name": "q", "vhost": "Shop"}]}`
 	after := strings.Replace(before, "]", `, {"name": "q", "vhost": "later"}]`, 1)
 	w, shop := withBucket{buckettest.New()}, filepath.Join("vhosts", "~53hop")
@@ -112,6 +113,7 @@ func TestAStoppedDirectoryWithABackupIsOnlyRead(t *testing.T) {
 }
 
 func TestRestoreRetriesEachRequest(t *testing.T) {
+	testenv.NotQuick(t)
 	w := withBucket{buckettest.New()}
 	dir := t.TempDir()
 	w.serveWhile(t, dir, `{"queues": [{"name": "q", "vhost": "shop"}]}`, func() {

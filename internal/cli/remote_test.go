@@ -35,6 +35,7 @@ func TestMain(m *testing.M) {
 	for _, s := range []credentialSource{tokenSource, secretSource, previousSource, loginSource} {
 		os.Unsetenv(s.variable)
 	}
+	testenv.CollectRarely()
 	dirWait = 0
 	reconnectWait = testenv.Limit
 	os.Exit(m.Run())

@@ -88,6 +88,7 @@ func TestServeIsNotReadyWhileItStops(t *testing.T) {
 }
 
 func TestServeIsKilled(t *testing.T) {
+	testenv.NotQuick(t)
 	setWait(t, &reconnectWait, 0)
 	dir := filled(t)
 	s := spawned(t, dir)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/server/deployment"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestServeManagementConfig(t *testing.T) {
@@ -48,6 +49,7 @@ func TestServeManagementWithLogins(t *testing.T) {
 }
 
 func TestManagementFollowsTheDefinitions(t *testing.T) {
+	testenv.NotQuick(t)
 	config, err := deployment.Read(ctx, []byte(shopDefinitions), deployment.Scope{})
 	require.NoError(t, err)
 	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true})

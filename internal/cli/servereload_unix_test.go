@@ -62,6 +62,7 @@ func TestHangupReloads(t *testing.T) {
 }
 
 func TestOnlyHangupRestoresWhatWasDeleted(t *testing.T) {
+	testenv.NotQuick(t)
 	const text = `{"queues": [{"name": "q"}], "users": [{"name": "%s"}]}`
 	file := saved(t, fmt.Sprintf(text, "ann"))
 	s := spawned(t, t.TempDir(), "-definitions", file, "-login-file", saved(t, "ops:password"))

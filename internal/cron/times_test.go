@@ -119,7 +119,7 @@ func TestTimetableOverAYear(t *testing.T) {
 		"0 5 * * 7", "0 5 * * 5-7", "0 5 * 7 2,7", "0 5 7 * 1-7/3", "0 5 7 * */2",
 	}
 	total := 0
-	for _, c := range zonesAndYears[:testenv.Size(2, len(zonesAndYears))] {
+	for _, c := range zonesAndYears[:testenv.Size(testenv.Quick(1, 2), len(zonesAndYears))] {
 		loc, err := time.LoadLocation(c.zone)
 		require.NoError(t, err)
 		from, to := time.Date(c.year, 1, 1, 0, 0, 0, 0, loc), time.Date(c.year+1, 1, 1, 0, 0, 0, 0, loc)

@@ -266,7 +266,7 @@ func TestCrashesAreCountedOnlyForGoConsumersUnderTheNewRules(t *testing.T) {
 
 // Goal: crashes, starts and failing consumers keep the invariants, and a replica that starts from any snapshot does the same.
 func TestContainmentIsDeterministic(t *testing.T) {
-	for seed := range uint64(testenv.Size(12, 500)) {
+	for seed := range uint64(testenv.Size(testenv.Quick(4, 12), 500)) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		def := model.Settings{MaxCrashes: 4, MaxRetries: 8, AckDeadline: 15 * time.Second, Priorities: 2}
 		if seed%2 == 0 {

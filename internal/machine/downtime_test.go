@@ -33,7 +33,7 @@ func TestExpiryByEarlierRules(t *testing.T) {
 // each command, and so has other timers.
 func TestDowntimeWalk(t *testing.T) {
 	expired, waited := 0, 0
-	for seed := range uint64(testenv.Size(25, 1000)) {
+	for seed := range uint64(testenv.Size(testenv.Quick(8, 25), 1000)) {
 		w := &rulesWalk{Rand: rand.New(rand.NewPCG(uint64(testenv.Seed()), seed)), now: model.Instant(1_800_000_000 * time.Second)}
 		w.m = NewMachine(RoleAll, topology.New(topology.Limits{}))
 		restored := NewMachine(RoleAll, topology.New(topology.Limits{}))

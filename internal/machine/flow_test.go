@@ -18,6 +18,7 @@ import (
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
@@ -123,6 +124,7 @@ func TestFlowWorkIsBounded(t *testing.T) {
 	} {
 		for _, cluster := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, " ", cluster), func(t *testing.T) {
+				testenv.SkipUnlessSampled(t, 3)
 				w, q := newStepWorld(t, model.Settings{})
 				w.groups[0].m.step = 100
 				a := model.FlowAddition{Flow: "f", FlowSettings: model.FlowSettings{Policy: model.FlowContinues}, Steps: stepsOf("first")}
@@ -233,6 +235,7 @@ func TestAnEvictedStepEndsItsFlow(t *testing.T) {
 
 // Results beyond the limit of a flow are dropped, and ended flows beyond the limit of all are forgotten.
 func TestFlowMemoryIsBounded(t *testing.T) {
+	testenv.NotQuick(t)
 	if invariant.Costly {
 		t.Skip("tens of thousands of steps, walked after each of as many commands")
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: a lost step cancels exactly the steps that depend on it, also while its flow is being resumed, and not in a log of earlier rules.
@@ -59,6 +60,7 @@ func TestStepsEndDuringAResume(t *testing.T) {
 	const n = 3 * flowStep
 	for ticks := range 9 {
 		t.Run(fmt.Sprint(ticks, " ticks"), func(t *testing.T) {
+			testenv.SkipUnlessSampled(t, 7)
 			w, q := newStepWorld(t, model.Settings{})
 			w.mirrored = true
 			// Steps are visited by number, and the named ones last.

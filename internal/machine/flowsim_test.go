@@ -58,7 +58,7 @@ type flowSim struct {
 }
 
 func TestFlowSimulation(t *testing.T) {
-	first, n := uint64(1), testenv.Size(30, 100)
+	first, n := uint64(1), testenv.Size(testenv.Quick(15, 30), 100)
 	if *flowSeed != 0 {
 		first = *flowSeed
 		n = 1

@@ -264,6 +264,7 @@ func TestATrimKeepsAwaitedResults(t *testing.T) {
 }
 
 func TestAwaitedResultsAreBounded(t *testing.T) {
+	testenv.NotQuick(t)
 	if invariant.Costly {
 		testenv.OnlyLong(t)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: the statistics of message groups are right, and their cost does not grow with the number of groups. Method: TestMachineModel
@@ -117,6 +118,7 @@ func withGroups(t testing.TB, n int) *single {
 }
 
 func TestLargestGroupsAllocatesOnlyItsResult(t *testing.T) {
+	testenv.NotQuick(t)
 	sizes := []int{100, 100_000}
 	if invariant.Costly {
 		sizes[1] = 1000

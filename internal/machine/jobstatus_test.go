@@ -90,7 +90,7 @@ func seenByID(
 
 func TestMachineStatusOnRandomWalks(t *testing.T) {
 	states, fates := map[model.State]int{}, map[model.Fate]int{}
-	for seed := range uint64(testenv.Size(4, 20)) {
+	for seed := range uint64(testenv.Size(testenv.Quick(2, 4), 20)) {
 		w := newWalker(t, seed)
 		w.open(false)
 		w.declare()

@@ -68,7 +68,7 @@ func (p *interpreter) journalCommand() []byte {
 
 func TestJournalsAreAlikeOnAllReplicas(t *testing.T) {
 	rng, suspended := rand.New(rand.NewPCG(uint64(testenv.Seed()), 49)), 0
-	for run := range testenv.Size(8, 400) {
+	for run := range testenv.Size(testenv.Quick(3, 8), 400) {
 		in := make([]byte, 1000)
 		for i := range in {
 			in[i] = byte(rng.Uint32())

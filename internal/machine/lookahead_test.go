@@ -116,6 +116,7 @@ func TestWindowsEndAndTheirLayoutWithThem(t *testing.T) {
 // The random walks have message groups, rates, aging and updates. Here their consumers get windows, in a paced machine and in a replica
 // that is restored before each command, and so has no early timers.
 func TestReplicasWithWindowsAgree(t *testing.T) {
+	testenv.NotQuick(t)
 	waited := 0
 	for seed := range uint64(40) {
 		const evictsHead = 19 // this seed evicts a message that holds up a window

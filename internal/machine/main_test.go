@@ -8,10 +8,12 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // TestMain makes blocks small, but where it matters how large they are.
 func TestMain(m *testing.M) {
+	testenv.CollectRarely()
 	flag.Parse()
 	if f := flag.Lookup("test.bench"); f == nil || f.Value.String() == "" {
 		backlog.ShrinkBlocks()

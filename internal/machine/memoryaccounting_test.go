@@ -214,6 +214,7 @@ func TestMemoryUsageMatchesTheHeap(t *testing.T) {
 
 // What is left of unacked messages is their slots, and nothing is left of groups.
 func TestMemoryIsGivenBack(t *testing.T) {
+	testenv.NotQuick(t)
 	if invariant.Costly {
 		t.Skip("tens of thousands of messages, walked after each command")
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: what random walks (TestMachineModel) and scripts cannot say of groups: that their number and the backlog behind them costs nothing
@@ -71,7 +72,7 @@ func BenchmarkGroups(b *testing.B) {
 // What a dispatch looks at does not grow with what it may not take: positions of groups that are held stand before all others, and
 // the first of a level is found from above. So the next one is right with any number of groups, and the cost is that of a tree.
 func TestGroupsHeldAreNotScanned(t *testing.T) {
-	n := 10_000
+	n := testenv.Quick(1_000, 10_000)
 	if invariant.Costly { // which looks at all of them after each command
 		n = 1_000
 	}

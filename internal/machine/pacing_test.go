@@ -119,6 +119,7 @@ func TestMachinePacesLongCommands(t *testing.T) {
 		"unused queues": {long: func(s *single) []byte { many(s, model.Settings{Expires: time.Second}); return later(s) }},
 	} {
 		t.Run(name, func(t *testing.T) {
+			testenv.SkipUnlessSampled(t, 3)
 			plain, paced := newSingle(t, c.def), newSingle(t, c.def)
 			paced.apply(paceBy(step))
 			all, want := plain.inSteps(c.long(plain))
@@ -161,7 +162,7 @@ func TestMachinePacedReturnDoesNotFail(t *testing.T) {
 
 func TestMachinePacedReplicasAgree(t *testing.T) {
 	unfinished := 0
-	least := uint64(max(*commandsFlag/10_000, testenv.Size(2, 5)))
+	least := uint64(max(*commandsFlag/10_000, testenv.Size(testenv.Quick(1, 2), 5)))
 	for seed := uint64(0); seed < least || unfinished == 0 && seed < 20; seed++ { // not every walk leaves work for later steps
 		w := newWalker(t, seed)
 		w.open(false)
@@ -199,7 +200,7 @@ func TestMachineLeadsInSteps(t *testing.T) {
 
 // Consumers go on while a purge is prepared. The result is that of purging message by message.
 func TestMachinePurgeIsPreparedForUnacked(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range uint64(testenv.Quick(5, 20)) {
 		s, rng := newSingle(t, model.Settings{GroupConcurrency: 3, Dedup: model.Dedup{UntilDone: true, MaxIDs: 90}}),
 			rand.New(rand.NewPCG(seed, 0))
 		s.m.step = 2

@@ -65,7 +65,7 @@ func (k *bookkeeper) same() {
 
 func TestMachinePurgesLikeOneByOne(t *testing.T) {
 	asides := 0
-	for seed := range uint64(testenv.Size(10, 30)) {
+	for seed := range uint64(testenv.Size(testenv.Quick(3, 10), 30)) {
 		w := newWalker(t, seed)
 		w.open(false)
 		for range 3 {
@@ -102,7 +102,7 @@ func TestMachinePurgesLikeOneByOne(t *testing.T) {
 		bits.same()
 		require.Equal(t, measured(bits.m), weight)
 	}
-	require.Greater(t, asides, testenv.Size(33, 100), "the walks hardly purge or delete")
+	require.Greater(t, asides, testenv.Size(testenv.Quick(10, 33), 100), "the walks hardly purge or delete")
 }
 
 func measured(m *Machine) (all model.MemoryUsage) {

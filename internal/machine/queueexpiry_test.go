@@ -190,7 +190,7 @@ func TestLifetimeInAnOwnLog(t *testing.T) {
 	}
 	t.Logf("seed %d", seed)
 	ends, saved, leaves := 0, 0, 0
-	walks := testenv.Size(90, 300)
+	walks := testenv.Size(testenv.Quick(30, 90), 300)
 	for walk := range uint64(walks) {
 		c := &couple{
 			t: t, rng: rand.New(rand.NewPCG(seed, walk)), now: model.Instant(1_700_000_000 * time.Second),

@@ -55,7 +55,7 @@ func nth(r model.Rate, n int) (at model.Instant, ok bool) {
 func TestRateInEveryStretch(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	total, held := 0, 0
-	rates := testenv.Size(100, 400)
+	rates := testenv.Size(testenv.Quick(30, 100), 400)
 	for range rates {
 		r := anyRate(rng)
 		s := newSingle(t, model.Settings{Rate: r, MaxRetries: model.NoLimit, AckDeadline: model.MaxAckDeadline})
@@ -135,7 +135,7 @@ func TestRateIsReached(t *testing.T) {
 		{Deliveries: 1, Per: 1, Burst: 1}, {Deliveries: model.MaxRate - 1, Per: model.MaxDelay - 1, Burst: 9},
 		{Deliveries: 1, Per: model.MaxDelay, Burst: 1},
 	}
-	for range 90 {
+	for range testenv.Quick(10, 90) {
 		rates = append(rates, anyRate(rng))
 	}
 	for _, r := range rates {

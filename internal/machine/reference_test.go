@@ -24,8 +24,9 @@ import (
 // empty machine and has a seed of its own; a failure prints the command that repeats just that walk.
 
 var (
-	commandsFlag = flag.Int("commands", testenv.Size(9000, 30_000), "random commands to the machine, in step with a naive model")
-	walkSeed     = flag.Uint64("walk.seed", 0, "seed of the first random walk; 0: that of testenv.Seed")
+	commandsFlag = flag.Int("commands", testenv.Size(testenv.Quick(3000, 9000), 30_000),
+		"random commands to the machine, in step with a naive model")
+	walkSeed = flag.Uint64("walk.seed", 0, "seed of the first random walk; 0: that of testenv.Seed")
 )
 
 func init() { testenv.SeedRapid() }

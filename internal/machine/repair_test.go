@@ -122,5 +122,5 @@ func TestSalvageKeepsWhatIsWhole(t *testing.T) {
 		seed++
 	}
 	t.Logf("%d messages kept, %d settlements without effect, %d parked", kept, again, homeless)
-	require.Greater(t, kept, testenv.Size(150, 500))
+	require.Greater(t, kept, testenv.Size(testenv.Quick(50, 150), 500))
 }

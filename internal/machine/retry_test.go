@@ -8,12 +8,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: jitter spreads a backoff evenly over its range, and depends only on the queue, the message and the failure. Method: counts over
 // thousands of messages. This file also has the backoff of the reference machine.
 
 func TestBackoffScatters(t *testing.T) {
+	testenv.NotQuick(t)
 	const n, buckets = 20_000, 20
 	b := model.Backoff{Min: time.Minute, Jitter: 0.5}.WithDefaults()
 	for name, h := range map[string]func(i int) uint64{

@@ -96,7 +96,7 @@ func (w *rulesWalk) command() []byte {
 
 func TestMachineRulesOnAllReplicas(t *testing.T) {
 	seen := map[string]int{}
-	for seed := range uint64(max(*commandsFlag/3000, testenv.Size(3, 8))) {
+	for seed := range uint64(max(*commandsFlag/3000, testenv.Size(testenv.Quick(2, 3), 8))) {
 		fresh := func() *Machine {
 			m := NewMachine(RoleAll, topology.New(topology.Limits{}))
 			m.step = 2

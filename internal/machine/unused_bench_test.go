@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
@@ -141,6 +142,7 @@ func TestUnusedAllocatesNothing(t *testing.T) {
 
 // What waits takes some bytes of a packed block. (Its ref and its time are those of the message before.)
 func TestUnusedTakesNoMemory(t *testing.T) {
+	testenv.NotQuick(t)
 	if invariant.Costly {
 		t.Skip("tens of thousands of messages, walked after each command")
 	}

@@ -166,7 +166,7 @@ func naivePick(top *declarations, key string) []string {
 
 // Bindings come and go, several to a target, and some of them drain it.
 func TestHashAgreesWithNaive(t *testing.T) {
-	testenv.RapidChecks(t, 15)
+	testenv.RapidChecks(t, testenv.Quick(5, 15))
 	rapid.Check(t, func(t *rapid.T) {
 		ds := []any{Exchange{Name: "e", Kind: ConsistentHash}}
 		for i := range 2 * chunkItems {

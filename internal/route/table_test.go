@@ -91,6 +91,7 @@ func oneOfMany(kind ExchangeKind, queue string, i int) Binding {
 
 // One more binding leaves nearly all of a large exchange as it is. The least of some tries counts, since the runtime allocates too.
 func TestOneBindingCopiesLittle(t *testing.T) {
+	testenv.NotQuick(t)
 	const n = 20_000 // of which a plain copy has 160 KB in addresses alone
 	for _, kind := range []ExchangeKind{HeadersMatch, ConsistentHash} {
 		top, least := manyTargets(t, kind, n), uint64(math.MaxUint64)

@@ -13,6 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -303,6 +304,7 @@ func TestAdmit(t *testing.T) {
 // A log or a checkpoint of an earlier version may hold more bytes of bindings than can be declared now. All of it stays, and can be
 // declared again and removed.
 func TestBindingBytes(t *testing.T) {
+	testenv.NotQuick(t)
 	ds := []model.Declaration{model.Settings{Name: "q"}, route.Exchange{Name: "h", Kind: route.HeadersMatch}}
 	large := make([]byte, route.MaxHeaderBytes-100)
 	for i := range route.MaxBindingBytes/len(large) + 1 {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate/replicatetest"
 )
 
@@ -106,6 +107,7 @@ func BenchmarkEnqueue(b *testing.B) {
 }
 
 func TestTheBenchmarkRuns(t *testing.T) {
+	testenv.NotQuick(t)
 	t.Parallel()
 	if testing.Benchmark(BenchmarkEnqueue).N == 0 {
 		t.Fatal("BenchmarkEnqueue has failed; run it with -bench to see why")

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func newWithMessage(t *testing.T) *Cluster {
@@ -24,6 +25,7 @@ func requireMessage(t *testing.T, b *bourse.Broker) {
 }
 
 func TestAddedNodesTakeThePlaceOfRemovedOnes(t *testing.T) {
+	testenv.NotQuick(t)
 	t.Parallel()
 	c := newWithMessage(t)
 	require.Equal(t, []int{3, 4}, []int{c.Add(), c.Add()})
@@ -38,6 +40,7 @@ func TestAddedNodesTakeThePlaceOfRemovedOnes(t *testing.T) {
 }
 
 func TestWipedNodeGetsTheQueuesBack(t *testing.T) {
+	testenv.NotQuick(t)
 	t.Parallel()
 	c := newWithMessage(t)
 	before := c.nodes[0].latest.Load().engine.Node()

@@ -36,6 +36,7 @@ func numbered(text string, n int) string {
 }
 
 func TestDefinitionsOversizeIsRefusedWhileDecoding(t *testing.T) {
+	testenv.NotQuick(t)
 	refused := func(t *testing.T, place, value, reason string) {
 		file := strings.Replace(place, "@", value, 1)
 		_, allocated, err := readMeasured(file)
@@ -78,6 +79,7 @@ func TestDefinitionsUnusedValuesAreNotDecoded(t *testing.T) {
 }
 
 func TestDefinitionsSmallFilesCannotGrow(t *testing.T) {
+	testenv.NotQuick(t)
 	t.Run("patterns", func(t *testing.T) {
 		policy := `{"name":"#","pattern":"` + strings.Repeat("x{1000}", 500) + `"}`
 		_, allocated, err := readMeasured(`{"policies":[` + numbered(policy, 3) + `]}`)

@@ -109,6 +109,7 @@ func TestMetrics(t *testing.T) {
 }
 
 func TestMetricsOfTheMostQueues(t *testing.T) {
+	testenv.NotQuick(t)
 	b := brokerWithQueues(t, bourse.Options{}, bourse.MaxQueues-1)
 	s := admintest.Scrape(t, newHandler(b))
 	for _, name := range []string{"queue_messages_ready", "queue_messages_published_total"} {
@@ -156,6 +157,7 @@ func TestMetricsAddUpWhileQueuesComeAndGo(t *testing.T) {
 }
 
 func TestMetricsBesideTraffic(t *testing.T) {
+	testenv.NotQuick(t)
 	b := brokertest.Open(t, bourse.Options{})
 	h := prometheus.NewHandler(b, prometheus.Options{MaxQueues: 2})
 	const queues, rounds, batch = 4, 30, 20

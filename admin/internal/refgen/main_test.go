@@ -1,3 +1,5 @@
+//go:build ci || long
+
 package main
 
 // Goal: the generated pages say what the code says. Method: they are generated again, and compared with the files.

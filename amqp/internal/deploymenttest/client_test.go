@@ -26,6 +26,7 @@ type client struct {
 	confirming bool
 	tag        uint64 // of the last delivery
 	replyTo    string // likewise
+	priority   []byte // likewise
 }
 
 // closed is the channel.close or connection.close that has ended a line.
@@ -108,6 +109,7 @@ func (c *client) next() (m frame.Method, _ error) {
 		require.NoError(c.t, p.Parse(encoded))
 		c.tag = m.DeliveryTag
 		c.replyTo = string(p[frame.ReplyTo])
+		c.priority = p[frame.Priority]
 	}
 	return m, nil
 }
@@ -116,6 +118,20 @@ func (c *client) next() (m frame.Method, _ error) {
 func (c *client) call(m frame.Method) (frame.Method, error) {
 	c.send(m)
 	return c.answer()
+}
+
+// must is call for a method that the server must accept.
+func (c *client) must(m frame.Method) {
+	c.t.Helper()
+	_, err := c.call(m)
+	require.NoError(c.t, err)
+}
+
+// publishBody sends a message with a body, which this client cannot receive.
+func (c *client) publishBody(exchange string, p frame.Properties, body string) {
+	m := frame.Method{ID: frame.BasicPublish, Exchange: exchange}
+	head := frame.AppendHeader(m.Append(nil, 1), 1, uint64(len(body)), p.Append(nil))
+	c.write(frame.Append(head, frame.TypeBody, 1, []byte(body)))
 }
 
 func (c *client) answer() (frame.Method, error) {

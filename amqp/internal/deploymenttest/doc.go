@@ -1,2 +1,2 @@
-// Package deploymenttest has only tests: those of package deployment that need an AMQP client.
+// Package deploymenttest has only tests: those that need both an AMQP client and a package that imports amqp, such as admin.
 package deploymenttest

@@ -22,6 +22,7 @@ import (
 	"github.com/boursemq/bourse/internal/server/deployment"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -46,6 +47,8 @@ func (s *site) webUI() http.Handler {
 }
 
 func TestGuest(t *testing.T) {
+	testenv.NotQuick(t)
+	t.Parallel()
 	for guest, want := range map[deployment.Guest][2]bool{
 		"": {false, false}, deployment.GuestLocal: {true, false}, deployment.GuestAny: {true, true},
 	} {
@@ -109,6 +112,8 @@ func TestEveryLoginLimitsWrongPasswords(t *testing.T) {
 }
 
 func TestLoginsBesideTheFile(t *testing.T) {
+	testenv.NotQuick(t)
+	t.Parallel()
 	c, err := read(t, twoVHosts, deployment.Scope{VHost: "Shop"}).WithLogins(map[string]string{"ann": "ann-password"})
 	require.NoError(t, err)
 	s := serveWith(t, c, deployment.Options{})

@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/amqp/management"
 	"github.com/boursemq/bourse/internal/server/deployment"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func (s *site) managementAPI() http.Handler {
@@ -29,6 +30,7 @@ func byRegex(pattern string) string {
 }
 
 func TestLookaheads(t *testing.T) {
+	testenv.NotQuick(t)
 	const pattern = `^mail\.(?!dlq).*`
 	s := serve(t, file(`queues {"name":"mail.in"}`, `queues {"name":"mail.dlq"}`, policy(pattern, `{"max-length":7}`),
 		user("ann", ""), allowed("ann", "/", pattern, "", pattern)), bourse.Options{}, amqp.Options{})
@@ -42,6 +44,7 @@ func TestLookaheads(t *testing.T) {
 }
 
 func TestPatternWithoutAnAnswer(t *testing.T) {
+	testenv.NotQuick(t)
 	t.Parallel()
 	const slow = `^(?!(a+)+\1$)` // it would match the name in the end
 	name := strings.Repeat("a", 200) + "!"

@@ -1,3 +1,5 @@
+//go:build ci || long
+
 package differential
 
 import (

@@ -1,4 +1,4 @@
-package flowgraph
+package flowgraph_test
 
 import (
 	"slices"
@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/logapi"
+	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -24,7 +25,7 @@ const (
 // pair is the two sides of flows. Its queue numbers the released steps from 1.
 type pair struct {
 	t              *testing.T
-	parking, queue State
+	parking, queue flowgraph.State
 	released       []model.StepKey
 }
 
@@ -39,7 +40,7 @@ func newPair(t *testing.T, steps ...model.NewStep) *pair {
 	}
 	addition := model.FlowAddition{Flow: "f", FlowSettings: model.FlowSettings{Retention: time.Hour}, Close: true, Steps: steps}
 	r := wire.NewReader(addition.AppendTo(nil, now, nil, parts)[model.CommandHeader:])
-	a, messages := DecodeAddition(7, &r)
+	a, messages := flowgraph.DecodeAddition(7, &r)
 	require.NoError(t, r.Done())
 	added, err := p.parking.Graph().Add(now, &a, messages)
 	require.NoError(t, err)
@@ -54,18 +55,18 @@ func (p *pair) run() {
 		for g.HasTasks() {
 			g.RunTask(now)
 		}
-		p.drain(&p.parking, func(e *Event) {
-			if e.Kind == EventRelease {
+		p.drain(&p.parking, func(e *flowgraph.Event) {
+			if e.Kind == flowgraph.EventRelease {
 				p.released = append(p.released, e.Step)
 				p.queue.Link(uint64(len(p.released)), e.Flow, e.Step, false)
 			}
 		})
-		p.drain(&p.queue, func(e *Event) { g.Handle(now, stepQueue, e) })
+		p.drain(&p.queue, func(e *flowgraph.Event) { g.Handle(now, stepQueue, e) })
 	}
 	p.parking.Check(nil)
 }
 
-func (p *pair) drain(s *State, deliver func(*Event)) {
+func (p *pair) drain(s *flowgraph.State, deliver func(*flowgraph.Event)) {
 	for _, o := range s.Outboxes() {
 		if o.CanDrain() {
 			s.Drain(now, o, false, deliver, func(logapi.Ref) {})
@@ -75,7 +76,7 @@ func (p *pair) drain(s *State, deliver func(*Event)) {
 
 // ack ends the step that was released with a number, and returns how many steps have been released afterwards.
 func (p *pair) ack(number uint64) int {
-	require.True(p.t, p.queue.End(number, &Event{Kind: EventDone}, false))
+	require.True(p.t, p.queue.End(number, &flowgraph.Event{Kind: flowgraph.EventDone}, false))
 	p.run()
 	return len(p.released)
 }
@@ -101,7 +102,7 @@ func TestAStepWaitsForAllItsDependencies(t *testing.T) {
 	require.Equal(t, model.FlowRunning, p.state())
 	p.ack(4)
 	require.Equal(t, model.FlowDone, p.state())
-	require.Equal(t, []Effect{{Kind: FlowEnded, Flow: 1, Outcome: model.FlowDone}}, p.parking.Graph().TakeEffects())
+	require.Equal(t, []flowgraph.Effect{{Kind: flowgraph.FlowEnded, Flow: 1, Outcome: model.FlowDone}}, p.parking.Graph().TakeEffects())
 	require.False(t, p.queue.HasLinks())
 }
 
@@ -111,7 +112,7 @@ func TestCancelFreesTheMessagesOfWaitingSteps(t *testing.T) {
 	require.False(t, p.parking.Graph().Cancel(now, model.KeyOf([]byte("other"))))
 	require.True(t, p.parking.Graph().Cancel(now, model.KeyOf([]byte("f"))))
 	p.run()
-	require.Equal(t, slices.Repeat([]Effect{{Kind: FreeMessage, Ref: 7}}, 3), p.parking.Graph().TakeEffects())
+	require.Equal(t, slices.Repeat([]flowgraph.Effect{{Kind: flowgraph.FreeMessage, Ref: 7}}, 3), p.parking.Graph().TakeEffects())
 	require.Equal(t, model.FlowRunning, p.state(), "the first step is still in its queue")
 	require.Equal(t, 1, p.ack(1))
 	require.Equal(t, model.FlowCancelled, p.state())
@@ -138,15 +139,15 @@ func TestAnOutboxHasOneBatchOnItsWay(t *testing.T) {
 }
 
 func TestSnapshotOfAState(t *testing.T) {
-	encode := func(s *State) (buf []byte) {
+	encode := func(s *flowgraph.State) (buf []byte) {
 		s.View()(&buf, func() bool { return true }, nil)
 		return buf
 	}
 	p := newPair(t, diamond...)
 	p.run()
 	p.ack(1)
-	for id, s := range map[model.QueueID]*State{model.ParkingID: &p.parking, stepQueue: &p.queue} {
-		var again State
+	for id, s := range map[model.QueueID]*flowgraph.State{model.ParkingID: &p.parking, stepQueue: &p.queue} {
+		var again flowgraph.State
 		r := wire.NewReader(encode(s))
 		again.Decode(&r, id, 4, false, func(logapi.Ref) {})
 		require.NoError(t, r.Done())

@@ -1,4 +1,4 @@
-package flowgraph
+package flowgraph_test
 
 // Goal: NumberOf finds exactly the linked steps, however their messages are interleaved with those of other flows and queues.
 
@@ -9,12 +9,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
 )
 
 // A queue has such a state after a restart if all its steps have ended, and flow.Steps may then ask for one that is on its way.
 func TestNumberOfBeforeTheFirstLink(t *testing.T) {
-	_, ok := new(State).NumberOf(model.IDKey{Low: 1}, 1)
+	_, ok := new(flowgraph.State).NumberOf(model.IDKey{Low: 1}, 1)
 	require.False(t, ok)
 }
 
@@ -25,7 +26,7 @@ func TestNumberOf(t *testing.T) {
 	}
 	// The two flows have the same hashes.
 	flows, random := []model.IDKey{{High: 1, Low: 1<<64 - 1}, {High: 2, Low: 1<<64 - 1}}, rand.New(rand.NewPCG(1, 2))
-	var s State
+	var s flowgraph.State
 	numbers, last := map[stepOfFlow]uint64{}, uint64(0) // 0: not linked
 	for from := 1; from < 2000; from += 100 {
 		for _, flow := range flows {
@@ -42,7 +43,7 @@ func TestNumberOf(t *testing.T) {
 				s.Link(last, flow, step.step, false)
 				numbers[step] = last
 				if random.IntN(3) == 0 {
-					s.End(last, &Event{Kind: EventDone}, false)
+					s.End(last, &flowgraph.Event{Kind: flowgraph.EventDone}, false)
 					numbers[step] = 0
 				}
 			}

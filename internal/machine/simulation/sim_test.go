@@ -28,7 +28,7 @@ import (
 // machine behind sim.System, in the commands and effects of the log.
 
 var (
-	simSeeds = flag.Int("sim.seeds", testenv.Size(100, 500), "seeds of TestSim")
+	simSeeds = flag.Int("sim.seeds", testenv.Size(testenv.Quick(60, 100), 500), "seeds of TestSim")
 	simSteps = flag.Int("sim.steps", 500, "commands for each seed of TestSim")
 	seedFlag = flag.Uint64("seed", 0, "seed of the first random walk; 0: that of testenv.Seed")
 )
@@ -467,6 +467,7 @@ func TestSimRepeats(t *testing.T) {
 
 // TestMain makes blocks small, so that short runs fill many.
 func TestMain(m *testing.M) {
+	testenv.CollectRarely()
 	machine.ShrinkBlocks()
 	btree.ShrinkBlocks()
 	os.Exit(m.Run())

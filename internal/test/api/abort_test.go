@@ -89,7 +89,7 @@ func TestWhatEndsTheHoldOfAGroup(t *testing.T) {
 // With AutoExtend the ack deadline is short, so it must not limit how long the group stays blocked.
 func TestAutoExtendKeepsTheHoldOfAGroup(t *testing.T) {
 	for _, remove := range []string{"Abort", "Cancel"} {
-		t.Run(remove, func(t *testing.T) {
+		testenv.InBubble(t, remove, func(t *testing.T) {
 			clock := newClock()
 			b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: 6 * time.Second})
 			began, finish := make(chan context.Context, 2), make(chan struct{})

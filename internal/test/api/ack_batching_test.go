@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -142,7 +143,9 @@ func TestAcksComeBeforeWhatFollows(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-func TestAcksOfMany(t *testing.T) {
+func TestAcksOfMany(t *testing.T) { synctest.Test(t, testAcksOfMany) }
+
+func testAcksOfMany(t *testing.T) {
 	ctx := context.Background()
 	const n, workers = 5000, 8
 	b := openHeld(t, &storage.MemFS{})

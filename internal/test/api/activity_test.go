@@ -156,7 +156,7 @@ func TestActivityKeepsWhatDeletedQueuesDid(t *testing.T) {
 		"one log":        func() bourse.Engine { return onFS(t, new(storage.MemFS)) },
 		"a log for each": func() bourse.Engine { return brokertest.PerQueue(onFS(t, new(storage.MemFS))) },
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.InBubble(t, name, func(t *testing.T) {
 			b := open(t, bourse.Options{Engine: engine()})
 			const rounds = 60
 			for i := range rounds {

@@ -386,6 +386,10 @@ done:
 
 // While the disk hangs, a blocked Publish that has just been admitted can still give up. The Confirm of a PublishAsync keeps waiting.
 func TestBlockGivesUpWhileTheLogHangs(t *testing.T) {
+	synctest.Test(t, testBlockGivesUpWhileTheLogHangs)
+}
+
+func testBlockGivesUpWhileTheLogHangs(t *testing.T) {
 	log, b := openHanging(t, bourse.Queue{Name: "q", MaxMessages: 1, Overflow: bourse.Block})
 	send(t, b, "q", "first")
 	waitCtx, giveUp := context.WithCancel(ctx)
@@ -448,7 +452,9 @@ func TestDeliveryGivesUpWhileTheLogHangs(t *testing.T) {
 
 // While the disk hangs, a publish can give up after it was routed again: its queue was deleted before the log accepted it, and the new
 // queue of that name is full.
-func TestBlockRoutedAnewGivesUp(t *testing.T) {
+func TestBlockRoutedAnewGivesUp(t *testing.T) { synctest.Test(t, testBlockRoutedAnewGivesUp) }
+
+func testBlockRoutedAnewGivesUp(t *testing.T) {
 	full := bourse.Queue{Name: "q", MaxMessages: 1, Overflow: bourse.Block}
 	log, b := openHanging(t, full)
 	waitCtx, giveUp := context.WithCancel(ctx)

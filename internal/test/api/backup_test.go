@@ -141,7 +141,7 @@ func TestBackupOfCorruption(t *testing.T) {
 		require.NoError(t, err)
 		size, err := f.Size()
 		require.NoError(t, err)
-		for i := int64(0); i < min(size, 2048); i += int64(testenv.Size(23, 5)) {
+		for i := int64(0); i < min(size, 2048); i += int64(testenv.Size(testenv.Quick(71, 23), 5)) {
 			var one [1]byte
 			_, err := f.ReadAt(one[:], i)
 			require.NoError(t, err)
@@ -323,7 +323,7 @@ func TestRestoreCorrupt(t *testing.T) {
 		try("the end in "+h.Name, backup[:end-1])
 		try("a file that is left out: "+h.Name, append(bytes.Clone(backup[:at-(at-end)-int(h.Size)-512]), backup[at:]...))
 	}
-	for cut := 0; cut < end; cut += 997 {
+	for cut := 0; cut < end; cut += testenv.Quick(4999, 997) {
 		try(fmt.Sprintf("cut at %d", cut), backup[:cut])
 	}
 }

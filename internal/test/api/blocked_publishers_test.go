@@ -205,6 +205,7 @@ func TestBlockedPublishersAtSeveralQueues(t *testing.T) {
 }
 
 func TestBlockedPipeline(t *testing.T) {
+	testenv.NotQuick(t)
 	const publishers, each, stages = 40, 50, 3
 	for _, atomically := range []bool{false, true} {
 		t.Run(fmt.Sprint(atomically), func(t *testing.T) {
@@ -250,6 +251,7 @@ func TestBlockedPipeline(t *testing.T) {
 // Many publishers block and give up at several queues that are full most of the time. Every call returns, and none stays counted as
 // blocked.
 func TestBlockedPublishersStorm(t *testing.T) {
+	testenv.NotQuick(t)
 	const publishers, each = 30, 60
 	for _, pending := range []int{1, 5} {
 		t.Run(fmt.Sprint(pending), func(t *testing.T) {

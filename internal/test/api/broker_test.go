@@ -19,6 +19,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -606,6 +607,7 @@ func TestManyAtOnce(t *testing.T) {
 
 // Close interrupts calls of every kind. Every call returns, and every confirmed message is there afterwards.
 func TestCloseDuringEverything(t *testing.T) {
+	testenv.NotQuick(t)
 	noLeaks(t)
 	for round := range 20 {
 		fs := new(storage.MemFS)

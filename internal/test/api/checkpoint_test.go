@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -143,6 +144,7 @@ func (f checkpointFile) WriteAt(p []byte, off int64) (int, error) {
 }
 
 func TestCheckpointsCostAShareOfTheLog(t *testing.T) {
+	testenv.NotQuick(t)
 	fs := &checkpointFS{MemFS: new(storage.MemFS)}
 	// Each message has a group, so that little can be packed and the state is large.
 	fill := func(b *bourse.Broker, from, to int) {

@@ -8,7 +8,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -36,29 +35,12 @@ func (c *wallClock) Now() time.Time { return c.TestClock.Now().Add(time.Duration
 
 func (c *wallClock) set(by time.Duration) { c.by.Add(int64(by)) }
 
-// pass advances the clock from timer to timer.
-func (c *wallClock) pass(t require.TestingT, b *bourse.Broker, d time.Duration) {
-	c.settle(t, b)
+// pass advances the clock from timer to timer, in a bubble.
+func (c *wallClock) pass(d time.Duration) {
+	synctest.Wait()
 	limit := c.TestClock.Now().Add(d)
 	for brokertest.Step(c.TestClock, limit) {
-		c.settle(t, b)
-	}
-	c.settle(t, b)
-}
-
-// settle is barrier for a clock whose wall time differs from its monotonic time.
-func (c *wallClock) settle(t require.TestingT, b *bourse.Broker) {
-	for {
-		fired := brokertest.Rest(c.TestClock)
-		require.NoError(t, b.Declare(ctx))
-		busy := brokertest.Rest(c.TestClock) != fired || !atRest(b) || scheduleAtWork(b)
-		for _, q := range inspect.Stats(t, b).Queues {
-			busy = busy || q.Dying > 0
-		}
-		if !busy {
-			return
-		}
-		runtime.Gosched()
+		synctest.Wait()
 	}
 }
 
@@ -74,7 +56,7 @@ func TestClockWrongBefore(t *testing.T) {
 		wrong time.Duration
 	}{{"three days ahead", 3 * day}, {"a decade ahead", 3653 * day}, {"decades behind", -30 * 365 * day}} {
 		t.Run(row.name, func(t *testing.T) {
-			dir, wrong, right := t.TempDir(), newClock(), newClock()
+			dir, wrong, right := simulatedDir(t), newClock(), newClock()
 			wrong.Set(wrong.Now().Add(row.wrong))
 			b := open(t, bourse.Options{Dir: dir, Clock: wrong}, bourse.Queue{Name: "q"}, bourse.Queue{Name: "ttl"},
 				bourse.Queue{Name: "slow", AckDeadline: time.Hour}, bourse.Queue{Name: "fires"},
@@ -126,11 +108,11 @@ func TestClockCorrected(t *testing.T) {
 			if !invariant.Costly && (i+j)%testenv.Size(8, 4) > 0 {
 				continue // all are tried where there is more time
 			}
-			t.Run(fmt.Sprint(by, " ", end), func(t *testing.T) {
-				dir, clock, log := t.TempDir(), newWallClock(), new(logged)
+			testenv.InBubble(t, fmt.Sprint(by, " ", end), func(t *testing.T) {
+				dir, clock, log := simulatedDir(t), newWallClock(), new(logged)
 				opts := bourse.Options{Dir: dir, Clock: clock, Logger: slog.New(slog.NewTextHandler(log, nil)), ScheduleWait: bourse.NoWait}
 				if end == "each in its log" {
-					e, err := bourse.NewLocalEngine(dir, bourse.LocalOptions{})
+					e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: simulatedDisk(dir)})
 					require.NoError(t, err)
 					opts.Engine = brokertest.PerQueue(e)
 					opts.Dir = ""
@@ -152,7 +134,7 @@ func TestClockCorrected(t *testing.T) {
 					require.NoError(t, b.Close())
 					b = open(t, opts)
 				}
-				clock.pass(t, b, 30*time.Minute)
+				clock.pass(30 * time.Minute)
 				drain(t, b, "cron")
 				corrected := clock.Now().Add(by)
 				at := corrected.Add(3 * time.Hour)
@@ -170,7 +152,7 @@ func TestClockCorrected(t *testing.T) {
 					again()
 				}
 				clock.set(by)
-				clock.pass(t, b, 15*time.Second) // it is noticed
+				clock.pass(15 * time.Second) // it is noticed
 				require.Equal(t, 1, told())
 				if !before {
 					publish(bourse.Message{RoutingKey: "time", DeliverAt: at})
@@ -183,7 +165,7 @@ func TestClockCorrected(t *testing.T) {
 				require.Equal(t, clock.Now().Add(3*time.Hour).UTC(), delivery.Deadline().UTC())
 				// The runs that the correction made late or missed are over. From here on, each hour has its regular run.
 				drain(t, b, "cron")
-				clock.pass(t, b, 3*time.Hour-15*time.Second-1)
+				clock.pass(3*time.Hour - 15*time.Second - 1)
 				waits := func() []int {
 					return []int{
 						stats(t, b, "delay").Delayed, stats(t, b, "time").Delayed, stats(t, b, "ttl").Ready, stats(t, b, "dedup").IDs,
@@ -197,7 +179,7 @@ func TestClockCorrected(t *testing.T) {
 					hours = append(hours, "cron@"+first.Add(time.Duration(h)*time.Hour).UTC().Format(time.RFC3339))
 				}
 				require.Equal(t, hours, fires(t, b, "cron"))
-				clock.pass(t, b, 1)
+				clock.pass(1)
 				publish(bourse.Message{RoutingKey: "dedup", ID: "once"})
 				require.Equal(t, []int{0, 0, 0, 1, 0}, waits())
 				require.Equal(t, 2, stats(t, b, "dedup").Ready, "the window is over")
@@ -205,7 +187,7 @@ func TestClockCorrected(t *testing.T) {
 				if _, there := inspect.QueueStats(t, b, "leased"); end == "open" {
 					require.False(t, there)
 				}
-				clock.pass(t, b, 15*time.Second)
+				clock.pass(15 * time.Second)
 				require.EqualValues(t, 1, stats(t, b, "slow").TimedOut)
 				require.Zero(t, told(), "it was told once")
 			})
@@ -227,24 +209,26 @@ func (c *farClock) Now() time.Time {
 }
 
 // A clock may show any year, while a broker is open or when it is opened. All timers resume once the clock is correct again.
-func TestClockFarOff(t *testing.T) {
+func TestClockFarOff(t *testing.T) { synctest.Test(t, testClockFarOff) }
+
+func testClockFarOff(t *testing.T) {
 	clock := &farClock{wallClock: newWallClock()}
-	opts := bourse.Options{Dir: t.TempDir(), Clock: clock, ScheduleWait: bourse.NoWait}
+	opts := bourse.Options{Dir: simulatedDir(t), Clock: clock, ScheduleWait: bourse.NoWait}
 	b := open(t, opts, bourse.Queue{Name: "delay"}, bourse.Queue{Name: "cron"},
 		bourse.Schedule{Name: "s", Cron: "@hourly", Message: bourse.Message{RoutingKey: "cron"}})
 	for _, year := range []int64{2200, 1, 2200, 9999, 1969, 2261, 1678, 2262, 2200} {
 		clock.year.Store(year)
-		clock.pass(t, b, 15*time.Second)
+		clock.pass(15 * time.Second)
 		_, err := b.Enqueue(ctx, "delay", bourse.Message{Delay: time.Hour})
 		require.NoError(t, err, year)
 		require.NoError(t, b.Close(), year)
 		b = open(t, opts)
 		clock.year.Store(0)
-		clock.pass(t, b, 15*time.Second)
+		clock.pass(15 * time.Second)
 		_, err = b.Purge(ctx, "cron")
 		require.NoError(t, err, year)
 		require.Zero(t, stats(t, b, "delay").Ready, year)
-		clock.pass(t, b, time.Hour)
+		clock.pass(time.Hour)
 		require.Equal(t, 1, stats(t, b, "delay").Ready, year)
 		require.Len(t, fires(t, b, "cron"), 1, year)
 		_, err = b.Purge(ctx, "delay")
@@ -275,7 +259,7 @@ func TestClockSetBackOverRuns(t *testing.T) {
 		{-2 * time.Hour, []int{27}, []int{2, 3, 4}},
 		{-2*day - time.Hour, []int{3 - 48, 3 - 24}, []int{3 - 48, 4 - 48, 5 - 48}},
 	} {
-		t.Run(row.by.String(), func(t *testing.T) {
+		testenv.InBubble(t, row.by.String(), func(t *testing.T) {
 			clock := newWallClock()
 			start := clock.Now()
 			b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "daily"}, bourse.Queue{Name: "hourly"},
@@ -287,25 +271,27 @@ func TestClockSetBackOverRuns(t *testing.T) {
 				}
 				return ids
 			}
-			clock.pass(t, b, 3*time.Hour+time.Second)
+			clock.pass(3*time.Hour + time.Second)
 			require.Equal(t, at("s", []int{3}), fires(t, b, "daily"))
 			require.Equal(t, at("t", []int{1, 2, 3}), fires(t, b, "hourly"))
 			clock.set(row.by)
-			clock.pass(t, b, 3*time.Hour+time.Minute)
+			clock.pass(3*time.Hour + time.Minute)
 			require.Equal(t, at("t", row.hourly), fires(t, b, "hourly"))
-			clock.pass(t, b, 23*time.Hour)
+			clock.pass(23 * time.Hour)
 			require.Equal(t, at("s", row.daily), fires(t, b, "daily"))
 		})
 	}
 }
 
 // The clock is set just before daylight saving time begins. A skipped time of day still runs at the moment of the change.
-func TestClockSetBeforeSummer(t *testing.T) {
+func TestClockSetBeforeSummer(t *testing.T) { synctest.Test(t, testClockSetBeforeSummer) }
+
+func testClockSetBeforeSummer(t *testing.T) {
 	clock := newWallClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"}, bourse.Schedule{Name: "s", Cron: "30 2 * * *",
 		TimeZone: "Europe/Berlin", CatchUp: bourse.CatchUpSkip, Message: bourse.Message{RoutingKey: "q"}})
 	clock.set(time.Date(2030, 3, 30, 12, 0, 0, 0, time.UTC).Sub(clock.Now()))
-	clock.pass(t, b, 2*day)
+	clock.pass(2 * day)
 	require.Equal(t, []string{"s@2030-03-31T01:00:00Z", "s@2030-04-01T00:30:00Z"}, fires(t, b, "q"))
 }
 
@@ -337,26 +323,30 @@ func TestClockOfAProgram(t *testing.T) {
 }
 
 // The broker does not poll the clock while nothing waits for a time of day, so a test can skip years at once.
-func TestClockIsLeftAlone(t *testing.T) {
+func TestClockIsLeftAlone(t *testing.T) { synctest.Test(t, testClockIsLeftAlone) }
+
+func testClockIsLeftAlone(t *testing.T) {
 	clock := newWallClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"}, bourse.Schedule{Name: "s", Every: 300 * day})
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", DeliverAt: clock.Now().Add(time.Hour)}))
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Delay: 200 * day, TTL: day}))
-	clock.settle(t, b)
+	synctest.Wait()
 	rings := 0
 	for limit := clock.TestClock.Now().Add(100 * day); brokertest.Step(clock.TestClock, limit); rings++ {
-		clock.settle(t, b)
+		synctest.Wait()
 	}
 	require.Equal(t, 1, stats(t, b, "q").Ready)
 	require.InDelta(t, time.Hour/(15*time.Second), rings, 5)
 }
 
 // Checking the clock for corrections writes nothing to the log.
-func TestClockLooksWriteNothing(t *testing.T) {
+func TestClockLooksWriteNothing(t *testing.T) { synctest.Test(t, testClockLooksWriteNothing) }
+
+func testClockLooksWriteNothing(t *testing.T) {
 	clock := newWallClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"}, bourse.Schedule{Name: "s", Cron: "0 0 1 6 *"})
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", DeliverAt: clock.Now().Add(30 * day)}))
-	clock.settle(t, b)
+	synctest.Wait()
 	records := inspect.Stats(t, b).Storage.Records
 	for limit := clock.TestClock.Now().Add(day); brokertest.Step(clock.TestClock, limit); {
 		brokertest.Rest(clock.TestClock)
@@ -369,7 +359,7 @@ func TestClockSetBackBeforeUpdate(t *testing.T) {
 	for _, row := range []struct{ ahead, back time.Duration }{{0, time.Hour}, {10 * day, 0}} {
 		t.Run(row.ahead.String(), func(t *testing.T) {
 			clock := bourse.NewTestClock(newYear)
-			opts := bourse.Options{Dir: t.TempDir(), Clock: clock}
+			opts := bourse.Options{Dir: simulatedDir(t), Clock: clock}
 			s := bourse.Schedule{Name: "s", Cron: "0 3 * * *", Message: bourse.Message{RoutingKey: "q"}}
 			b := open(t, opts, bourse.Queue{Name: "q"}, s)
 			clock.Set(newYear.Add(row.ahead))
@@ -400,14 +390,16 @@ func TestClockSetBeforeTransient(t *testing.T) {
 }
 
 // A message that is published right after an open is timed by the clock of that open, also with a log for each queue.
-func TestClockSetBeforeAnOpen(t *testing.T) {
-	dir, clock := t.TempDir(), newWallClock()
+func TestClockSetBeforeAnOpen(t *testing.T) { synctest.Test(t, testClockSetBeforeAnOpen) }
+
+func testClockSetBeforeAnOpen(t *testing.T) {
+	dir, clock := simulatedDir(t), newWallClock()
 	begin := func() *bourse.Broker {
-		e, err := bourse.NewLocalEngine(dir, bourse.LocalOptions{})
+		e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: simulatedDisk(dir)})
 		require.NoError(t, err)
 		return open(t, bourse.Options{Engine: brokertest.PerQueue(e), Clock: clock})
 	}
-	for range 10 {
+	for range testenv.Quick(2, 10) {
 		b := begin()
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 		clock.set(8 * time.Hour)
@@ -415,7 +407,7 @@ func TestClockSetBeforeAnOpen(t *testing.T) {
 		require.NoError(t, b.Close())
 		b = begin()
 		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Delay: time.Hour}))
-		clock.pass(t, b, time.Hour)
+		clock.pass(time.Hour)
 		require.Equal(t, 2, stats(t, b, "q").Ready)
 		require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "q"}))
 		require.NoError(t, b.Close())
@@ -434,7 +426,9 @@ func TestClockSetBeforeRepublish(t *testing.T) {
 }
 
 // The computer has been suspended, and the broker has not read the clock since.
-func TestClockSetUnseen(t *testing.T) {
+func TestClockSetUnseen(t *testing.T) { synctest.Test(t, testClockSetUnseen) }
+
+func testClockSetUnseen(t *testing.T) {
 	clock := newWallClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: time.Hour}, bourse.Queue{Name: "cron"})
 	clock.set(60*time.Hour + 30*time.Minute)
@@ -442,7 +436,7 @@ func TestClockSetUnseen(t *testing.T) {
 	require.Equal(t, time.Hour, mustGet(t, b, "q").Deadline().Sub(clock.Now()))
 	require.NoError(t, b.Declare(ctx, bourse.Schedule{
 		Name: "s", Cron: "@hourly", CatchUp: bourse.CatchUpAll, Message: bourse.Message{RoutingKey: "cron"}}))
-	clock.pass(t, b, time.Minute)
+	clock.pass(time.Minute)
 	require.Zero(t, stats(t, b, "cron").Ready, "a new schedule has missed nothing")
 }
 
@@ -471,8 +465,8 @@ func TestClockCountsDowntime(t *testing.T) {
 		"behind a far clock": {newYear, 100},
 		"into 2025":          {time.Date(2024, 12, 31, 23, 30, 0, 0, time.UTC), 0},
 	} {
-		t.Run(name, func(t *testing.T) {
-			dir, far, clock := t.TempDir(), newWallClock(), bourse.NewTestClock(row.start)
+		testenv.InBubble(t, name, func(t *testing.T) {
+			dir, far, clock := simulatedDir(t), newWallClock(), bourse.NewTestClock(row.start)
 			far.set(row.start.AddDate(row.years, 0, 0).Sub(far.Now()))
 			require.NoError(t, open(t, bourse.Options{Dir: dir, Clock: clock}, bourse.Queue{Name: "q"}).Close())
 			if row.years > 0 {
@@ -501,7 +495,7 @@ func TestClockAdvance(t *testing.T) {
 			clock := bourse.NewTestClock(newYear)
 			opts := bourse.Options{Clock: clock}
 			if place != "memory" {
-				opts.Dir = t.TempDir()
+				opts.Dir = simulatedDir(t)
 			}
 			b := open(t, opts)
 			queue := func(q bourse.Queue) {
@@ -561,7 +555,7 @@ func TestClockAdvance(t *testing.T) {
 // A message expires, goes to another queue and expires there too, while schedules run all the time.
 func TestClockAdvanceChains(t *testing.T) {
 	clock := bourse.NewTestClock(newYear)
-	b := open(t, bourse.Options{Dir: t.TempDir(), Clock: clock}, bourse.Exchange{Name: "dead"},
+	b := open(t, bourse.Options{Dir: simulatedDir(t), Clock: clock}, bourse.Exchange{Name: "dead"},
 		bourse.Queue{Name: "first", DeadLetter: bourse.DeadLetter{Exchange: "dead"}},
 		bourse.Queue{Name: "second", TTL: time.Minute}, bourse.Binding{Exchange: "dead", Queue: "second", Key: "first"},
 		bourse.Queue{Name: "hours"}, bourse.Schedule{Name: "h", Cron: "@hourly", Message: bourse.Message{RoutingKey: "hours"}},

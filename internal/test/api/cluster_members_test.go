@@ -5,6 +5,7 @@ package api_test
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -16,7 +17,9 @@ import (
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
-func TestChangingMembers(t *testing.T) {
+func TestChangingMembers(t *testing.T) { synctest.Test(t, testChangingMembers) }
+
+func testChangingMembers(t *testing.T) {
 	ctx, cluster := t.Context(), resizetest.New(t)
 	b := brokertest.Open(t, bourse.Options{Engine: cluster}, bourse.Queue{Name: "q"})
 	require.NoError(t, b.SetVoters(ctx, 5))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -80,6 +81,7 @@ func TestCompact(t *testing.T) {
 
 // A long backlog is freed in steps, after the call that has removed it.
 func TestCompactRightAfterALongBacklogIsRemoved(t *testing.T) {
+	testenv.NotQuick(t)
 	for name, remove := range map[string]func(*bourse.Broker) error{
 		"delete": func(b *bourse.Broker) error { return b.Delete(ctx, bourse.Queue{Name: "q"}) },
 		"purge": func(b *bourse.Broker) error {

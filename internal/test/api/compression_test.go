@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/klauspost/compress/s2"
@@ -56,7 +57,9 @@ func keptCompressed(t *testing.T, b *bourse.Broker, queue string) (all []bool) {
 }
 
 // Every path into, through and out of a broker yields the published body, and counts the same size for it.
-func TestCompressEveryWay(t *testing.T) {
+func TestCompressEveryWay(t *testing.T) { synctest.Test(t, testCompressEveryWay) }
+
+func testCompressEveryWay(t *testing.T) {
 	ctx := context.Background()
 	var seen [2]string
 	for i, how := range []bourse.Compression{bourse.CompressAuto, bourse.CompressOff} {
@@ -142,7 +145,9 @@ func browseWhole(t *testing.T, b *bourse.Broker, queue string) (all []*bourse.Br
 }
 
 // A dead letter is not compressed again, and is intact even if the broker that moves it has compression off.
-func TestCompressedMovesAsItIs(t *testing.T) {
+func TestCompressedMovesAsItIs(t *testing.T) { synctest.Test(t, testCompressedMovesAsItIs) }
+
+func testCompressedMovesAsItIs(t *testing.T) {
 	ctx := context.Background()
 	fs := new(storage.MemFS)
 	b := openCompressing(t, fs, bourse.CompressAuto)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -67,6 +68,10 @@ func TestProgramStartsOnFullDisk(t *testing.T) {
 
 // Each checkpoint holds the last errors of all jobs, and a checkpoint that does not fit frees no space for acks.
 func TestAFullDiskStoresFewErrorTexts(t *testing.T) {
+	synctest.Test(t, testAFullDiskStoresFewErrorTexts)
+}
+
+func testAFullDiskStoresFewErrorTexts(t *testing.T) {
 	const jobs = 400
 	fs := &fullFS{FS: new(storage.MemFS)}
 	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: fs, SegmentBytes: 64 << 10})

@@ -5,6 +5,7 @@
 //   - semantics_*: the rules of queues, one feature at a time. `.ci/check remote/semantics` runs them through package remote too.
 //   - model_*: random sequences of calls, compared with a naive reference implementation.
 //   - golden_*: data directories that releases have written, which are in the testdata folder of the repository's root.
+//   - pool_*: the handlers of Work and WorkQueues.
 //   - validation_*: invalid arguments, and the errors that they cause.
 //   - All others are named for the feature that they test.
 //

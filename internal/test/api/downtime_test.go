@@ -74,7 +74,7 @@ func TestDowntimeWithALongBacklog(t *testing.T) {
 // The dead-letter queue is full, so the dead letters cannot leave before their queue expires, nor before a restart.
 func TestQueueOutlastsItsDeadLetters(t *testing.T) {
 	for _, p := range homes {
-		t.Run(p.name, func(t *testing.T) {
+		testenv.InBubble(t, p.name, func(t *testing.T) {
 			clock, fs := newClock(), new(storage.MemFS)
 			b := open(t, p.options(t, clock, fs), bourse.Queue{Name: "work", MaxMessages: 1},
 				bourse.Queue{Name: "q", TTL: time.Second, Expires: 5 * time.Second, Transient: p.transient,

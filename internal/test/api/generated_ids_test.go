@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -53,7 +54,9 @@ func TestRetryWithAGeneratedID(t *testing.T) {
 }
 
 // Method: the fsync hangs, so each Enqueue gives up with an unknown outcome.
-func TestRetryAfterATimeout(t *testing.T) {
+func TestRetryAfterATimeout(t *testing.T) { synctest.Test(t, testRetryAfterATimeout) }
+
+func testRetryAfterATimeout(t *testing.T) {
 	fs := newHeldFS()
 	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q", Dedup: bourse.Dedup{Window: time.Hour}})
 	fs.hold(true)
@@ -122,6 +125,7 @@ func TestGeneratedIDsAreForgottenFirst(t *testing.T) {
 
 // Goal: a program whose messages have no ids does not begin to wait for memory because those are remembered now.
 func TestGeneratedIDsKeepNoPublisherOut(t *testing.T) {
+	testenv.NotQuick(t)
 	b := open(t, bourse.Options{MemoryLimit: 8 << 20}, bourse.Queue{Name: "q", Dedup: bourse.Dedup{Window: time.Hour}},
 		bourse.Queue{Name: "other"})
 	send(t, b, "other", "a") // an empty broker admits a publish in any case

@@ -147,6 +147,11 @@ func TestAChangeOfAGroupWaitsForItsFsync(t *testing.T) {
 }
 
 func TestGroupsAreControlledAtTheMemoryLimit(t *testing.T) {
+	testenv.NotQuick(t)
+	synctest.Test(t, testGroupsAreControlledAtTheMemoryLimit)
+}
+
+func testGroupsAreControlledAtTheMemoryLimit(t *testing.T) {
 	b := brokertest.Open(t, bourse.Options{Engine: brokertest.OnFS(t, new(storage.MemFS)), MemoryLimit: 8 << 20}, bourse.Queue{Name: "q"})
 	brokertest.Send(t, b, "q", "waits") // a broker without messages always takes one
 	for i := 0; inspect.Stats(t, b).Memory.IDs < 9<<20; i++ {
@@ -163,6 +168,7 @@ func TestGroupsAreControlledAtTheMemoryLimit(t *testing.T) {
 }
 
 func TestTooManyConfiguredGroups(t *testing.T) {
+	testenv.NotQuick(t)
 	b := brokertest.Open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	for i := range bourse.MaxConfiguredGroups {
 		require.NoError(t, b.PauseGroup(ctx, "q", fmt.Sprint(i)))

@@ -101,12 +101,12 @@ func TestFullGroupAndMessagesFromElsewhere(t *testing.T) {
 }
 
 func TestGroupMaxMessagesOutlastsARestart(t *testing.T) {
-	dir, q := t.TempDir(), bourse.Queue{Name: "q", GroupMaxMessages: 1}
+	dir, q := simulatedDir(t), bourse.Queue{Name: "q", GroupMaxMessages: 1}
 	m := bourse.Message{RoutingKey: "q", GroupID: "a", Delay: time.Hour}
-	b := brokertest.Open(t, bourse.Options{Dir: dir}, q)
+	b := open(t, bourse.Options{Dir: dir}, q)
 	require.NoError(t, b.Publish(ctx, m))
 	require.NoError(t, b.Close())
-	b = brokertest.Open(t, bourse.Options{Dir: dir})
+	b = open(t, bourse.Options{Dir: dir})
 	require.ErrorIs(t, b.Publish(ctx, m), bourse.ErrGroupFull)
 	q.GroupMaxMessages = 2
 	require.ErrorContains(t, b.Declare(ctx, q), "GroupMaxMessages")

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestWhichTimeoutCounts(t *testing.T) {
@@ -153,7 +154,7 @@ func TestAdvanceEndsTheContextsOfHandlers(t *testing.T) {
 		"the grace, behind a timeout": {Grace: time.Minute, Middleware: bourse.Chain(long)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for range 50 {
+			for range testenv.Quick(5, 50) {
 				clock := bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
 				b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
 				send(t, b, "q", "a")

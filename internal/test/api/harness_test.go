@@ -4,8 +4,10 @@ package api_test
 // too. Only this package has a file system whose fsyncs can be blocked, and an engine with hooks.
 
 import (
+	"cmp"
 	"context"
 	"flag"
+	"fmt"
 	"sync"
 	"testing"
 
@@ -158,13 +160,18 @@ func (l hookedLog) Close() error {
 func open(t testing.TB, opts bourse.Options, ds ...bourse.Declaration) *bourse.Broker {
 	t.Helper()
 	segment := testenv.Size(256<<10, 0)
-	if segment == 0 || opts.Dir == "" || opts.Engine != nil || opts.Preallocate > 1 {
+	files := simulatedDisk(opts.Dir)
+	staysAsItIs := segment == 0 || opts.Dir == "" || opts.Engine != nil || opts.Preallocate > 1
+	if staysAsItIs && files == nil {
 		return brokertest.Open(t, opts, ds...)
+	}
+	if files != nil {
+		opts.MinFreeDisk = cmp.Or(opts.MinFreeDisk, -1) // it does not know its free space, which would be logged
 	}
 	noLeaks(t) // the engine starts before Open looks at the goroutines
 	e, err := bourse.NewLocalEngine(opts.Dir, bourse.LocalOptions{
 		SegmentBytes: segment, Logger: opts.Logger, DirWait: opts.DirWait, Clock: opts.Clock, Preallocate: opts.Preallocate,
-		MinFreeDisk: opts.MinFreeDisk, CacheBytes: admit.CacheOf(opts.MemoryLimit),
+		MinFreeDisk: opts.MinFreeDisk, CacheBytes: admit.CacheOf(opts.MemoryLimit), FS: files,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -172,4 +179,23 @@ func open(t testing.TB, opts bourse.Options, ds ...bourse.Declaration) *bourse.B
 	opts.Engine = e
 	opts.Dir = ""
 	return brokertest.Open(t, opts, ds...)
+}
+
+// simulatedDisks has the file system of each simulatedDir.
+var simulatedDisks sync.Map
+
+// simulatedDir is TempDir for a directory that only open uses. It is in memory, and no real file system accepts its name.
+func simulatedDir(t testing.TB) string {
+	disk := &storage.MemFS{Volatile: true}
+	dir := fmt.Sprintf("\x00%p", disk)
+	simulatedDisks.Store(dir, disk)
+	t.Cleanup(func() { simulatedDisks.Delete(dir) })
+	return dir
+}
+
+// simulatedDisk returns the file system of a simulatedDir, and nil for any other directory.
+func simulatedDisk(dir string) storage.FS {
+	found, _ := simulatedDisks.Load(dir)
+	disk, _ := found.(storage.FS)
+	return disk
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/boursemq/bourse/internal/meter"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
 )
@@ -101,11 +102,6 @@ func anySchedule(b *bourse.Broker, is func(*model.ScheduleState, bourse.Schedule
 // stopScheduler stops the scheduler, so that schedules stay as they are right after their declaration.
 func stopScheduler(b *bourse.Broker) {
 	privateAs[interface{ Stop() }](nodeOf(b), "scheduler", "TaskQueue").Stop()
-}
-
-// scheduleAtWork reports whether a schedule is publishing a run. A run that is held until the program declares its schedule does not count.
-func scheduleAtWork(b *bourse.Broker) bool {
-	return anySchedule(b, func(a *model.ScheduleState, s bourse.ScheduleStats) bool { return a.Asked && !s.Held })
 }
 
 // transientOverlays returns the number of durable queues that have an overlay for transient messages.
@@ -219,6 +215,7 @@ func repairOn(ctx context.Context, files storage.FS, shadow func() storage.FS, d
 
 // TestMain shrinks the blocks of the backlog, so that small tests cross block boundaries. Benchmarks keep the real size.
 func TestMain(m *testing.M) {
+	testenv.CollectRarely()
 	flag.Parse()
 	if f := flag.Lookup("test.bench"); f == nil || f.Value.String() == "" {
 		machine.ShrinkBlocks()

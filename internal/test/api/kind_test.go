@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func ofKind(kind any) bourse.Message {
@@ -185,6 +186,7 @@ func TestUnknownKindIsLoggedOnce(t *testing.T) {
 }
 
 func TestUnknownKindsLeaveTimeForOthers(t *testing.T) {
+	testenv.NotQuick(t)
 	for each, c := range map[time.Duration]struct {
 		unknown, aMinute int
 		passed           time.Duration

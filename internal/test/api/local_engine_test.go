@@ -24,10 +24,8 @@ import (
 // same checks, enginetest.Features, with the broker closed and reopened, or killed and recovered, in between.
 
 func TestLocalFeatures(t *testing.T) {
-	noLeaks(t)
 	for _, name := range []string{"closed", "killed"} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel() // both wait for times to pass
+		testenv.InBubble(t, name, func(t *testing.T) {
 			fs := new(storage.MemFS)
 			open := func() *bourse.Broker {
 				b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs)})
@@ -69,6 +67,9 @@ func TestLocalEngine(t *testing.T) {
 		"memory": {fs: &storage.MemFS{}, opts: bourse.LocalOptions{SegmentBytes: 64 << 10, CheckpointBytes: 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if local.fs == nil {
+				testenv.NotQuick(t)
+			}
 			enginetest.Run(t, func(t *testing.T) enginetest.Harness {
 				dir, opts := t.TempDir(), local.opts
 				opts.FS = local.fs
@@ -108,7 +109,9 @@ func (l remoteLog) CatchUp(context.Context) error {
 }
 
 // A declaration of another node counts as soon as its Declare has returned, even for a broker that has not applied it yet.
-func TestDeclarationsOfOtherNodes(t *testing.T) {
+func TestDeclarationsOfOtherNodes(t *testing.T) { synctest.Test(t, testDeclarationsOfOtherNodes) }
+
+func testDeclarationsOfOtherNodes(t *testing.T) {
 	r := &remote{Engine: brokertest.PerQueue(onFS(t, &storage.MemFS{})), learn: func() error { return nil }}
 	b := open(t, bourse.Options{Engine: r}, bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Queue{Name: "here"},
 		bourse.Binding{Exchange: "all", Queue: "here"})
@@ -169,7 +172,9 @@ func TestDeclarationsOfOtherNodes(t *testing.T) {
 }
 
 // An Update whose caller gives up while the disk hangs still finds what was prepared for it, and does not block the next one.
-func TestUpdateGivenUpStaysPrepared(t *testing.T) {
+func TestUpdateGivenUpStaysPrepared(t *testing.T) { synctest.Test(t, testUpdateGivenUpStaysPrepared) }
+
+func testUpdateGivenUpStaysPrepared(t *testing.T) {
 	noLeaks(t)
 	fs := newHeldFS()
 	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q", Priorities: 3})

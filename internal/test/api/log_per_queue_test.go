@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -96,7 +97,9 @@ func TestShardPerQueue(t *testing.T) {
 }
 
 // With a log for each queue, Replay copies a dead letter and then removes the original.
-func TestShardPerQueueReplay(t *testing.T) {
+func TestShardPerQueueReplay(t *testing.T) { synctest.Test(t, testShardPerQueueReplay) }
+
+func testShardPerQueueReplay(t *testing.T) {
 	ctx := context.Background()
 	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: &storage.MemFS{}})
 	require.NoError(t, err)
@@ -175,7 +178,9 @@ func TestPublishToSomeOfItsQueues(t *testing.T) {
 }
 
 // Length limits work with a log for each queue too.
-func TestShardPerQueueLimits(t *testing.T) {
+func TestShardPerQueueLimits(t *testing.T) { synctest.Test(t, testShardPerQueueLimits) }
+
+func testShardPerQueueLimits(t *testing.T) {
 	ctx := context.Background()
 	clock := &standingClock{make(chan func(), 10)}
 	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: new(storage.MemFS)})
@@ -284,7 +289,9 @@ func (l deafLog) Propose(p logapi.Proposal) error {
 	return l.Log.Propose(p)
 }
 
-func TestUpdateShardPerQueue(t *testing.T) {
+func TestUpdateShardPerQueue(t *testing.T) { synctest.Test(t, testUpdateShardPerQueue) }
+
+func testUpdateShardPerQueue(t *testing.T) {
 	ctx := context.Background()
 	fs := &storage.MemFS{}
 	var refuse atomic.Value

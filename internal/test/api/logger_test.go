@@ -139,7 +139,9 @@ func TestQueueWithoutBackoffIsLogged(t *testing.T) {
 	require.Empty(t, die("once", 0), "a pause would not help")
 }
 
-func TestMissedDeadlineIsLogged(t *testing.T) {
+func TestMissedDeadlineIsLogged(t *testing.T) { synctest.Test(t, testMissedDeadlineIsLogged) }
+
+func testMissedDeadlineIsLogged(t *testing.T) {
 	l, clock := new(logged), newClock()
 	b := open(t, bourse.Options{Clock: clock, Logger: slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{Level: slog.LevelDebug}))},
 		bourse.Queue{Name: "q", AckDeadline: time.Minute})
@@ -206,7 +208,7 @@ func TestRepeatedFailuresAreLogged(t *testing.T) {
 // A schedule without effect is logged: once if no queue gets its message, and each time that it skips missed runs.
 func TestIdleScheduleIsLogged(t *testing.T) {
 	l, clock := new(logged), newClock()
-	opts := bourse.Options{Dir: t.TempDir(), Clock: clock}
+	opts := bourse.Options{Dir: simulatedDir(t), Clock: clock}
 	require.NoError(t, open(t, opts).Close()) // the first start logs a line of its own
 	opts.Logger = slog.New(slog.NewTextHandler(l, nil))
 	b := open(t, opts, bourse.Queue{Name: "mail"},
@@ -377,7 +379,9 @@ func (s slowly) Handle(ctx context.Context, r slog.Record) error {
 }
 
 // A panic in a log handler does not affect the broker. Records that were logged before Close have arrived when Close returns.
-func TestLogHandlerPanics(t *testing.T) {
+func TestLogHandlerPanics(t *testing.T) { synctest.Test(t, testLogHandlerPanics) }
+
+func testLogHandlerPanics(t *testing.T) {
 	l := new(logged)
 	text := slog.NewTextHandler(l, nil)
 	b, err := bourse.NewBroker(ctx, bourse.Options{InMemory: true, Logger: slog.New(panicky{text})})
@@ -439,6 +443,10 @@ func (l *logged) since() (lines []string) {
 }
 
 func TestUnroutableDeadLettersAreLogged(t *testing.T) {
+	synctest.Test(t, testUnroutableDeadLettersAreLogged)
+}
+
+func testUnroutableDeadLettersAreLogged(t *testing.T) {
 	l := new(logged)
 	q := bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{Exchange: "dead"}}
 	round := bourse.Queue{Name: "round", DeadLetter: bourse.DeadLetter{Exchange: "loop"}, MaxRetries: bourse.NoRetry}

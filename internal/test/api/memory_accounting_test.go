@@ -21,7 +21,9 @@ import (
 // after each step.
 
 // The total stays correct when unacked messages are requeued at a restart, and when queues are deleted.
-func TestBudgetFollowsQueues(t *testing.T) {
+func TestBudgetFollowsQueues(t *testing.T) { synctest.Test(t, testBudgetFollowsQueues) }
+
+func testBudgetFollowsQueues(t *testing.T) {
 	ctx := context.Background()
 	fs := &storage.MemFS{}
 	open := func() *bourse.Broker {

@@ -320,6 +320,7 @@ func TestMemoryLimitLargeMessage(t *testing.T) {
 
 // The bodies of durable messages do not count against the limit, but their index entries do.
 func TestMemoryLimitDurable(t *testing.T) {
+	testenv.NotQuick(t)
 	if invariant.Costly {
 		t.Skip("all of the 30,000 messages that wait are looked at after each command")
 	}
@@ -385,6 +386,7 @@ func testMemoryLimitDurable(t *testing.T) {
 // With concurrent publishers and consumers of durable and transient messages, the limit always holds, all messages arrive in order, and the
 // usage returns to zero.
 func TestMemoryLimitConcurrent(t *testing.T) {
+	testenv.NotQuick(t)
 	const publishers, each, size = 8, 150, 60 << 10
 	b := open(t, bourse.Options{MemoryLimit: leastMemory}, bourse.Queue{Name: "t", Transient: true}, bourse.Queue{Name: "d"})
 	stop, watched := make(chan struct{}), make(chan int64)

@@ -5,6 +5,7 @@ import (
 	"math"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -46,7 +47,9 @@ func requireLow(t *testing.T, err error, minFree int64) {
 	require.Less(t, low.Free-low.Checkpoint, minFree)
 }
 
-func TestMinFreeDisk(t *testing.T) {
+func TestMinFreeDisk(t *testing.T) { synctest.Test(t, testMinFreeDisk) }
+
+func testMinFreeDisk(t *testing.T) {
 	noLeaks(t)
 	const capacity, minFree = 4 << 20, 2 << 20
 	fs := &storage.MemFS{}
@@ -122,7 +125,9 @@ func TestMinFreeDisk(t *testing.T) {
 }
 
 // The default is 64 MiB, and a negative value means no limit.
-func TestMinFreeDiskDefault(t *testing.T) {
+func TestMinFreeDiskDefault(t *testing.T) { synctest.Test(t, testMinFreeDiskDefault) }
+
+func testMinFreeDiskDefault(t *testing.T) {
 	noLeaks(t)
 	fs := &storage.MemFS{}
 	fs.SetCapacity(64 << 20)

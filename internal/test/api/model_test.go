@@ -32,7 +32,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-var sequences = flag.Int("sequences", testenv.Size(50, 150), "random sequences of calls in TestModelAPI")
+var sequences = flag.Int("sequences", testenv.Size(testenv.Quick(25, 50), 150), "random sequences of calls in TestModelAPI")
 
 func init() { testenv.SeedRapid() }
 
@@ -667,10 +667,10 @@ var undrawn = map[string]string{
 	"Queue.Status":                   "likewise",
 	"Delivery.SetResult":             "likewise",
 	"Broker.Wait":                    "it is Status once that is final: internal/test/jobtest, wait_test.go",
-	"Broker.Job":                     "package records",
-	"Broker.Jobs":                    "package records draws it",
-	"Broker.EraseJob":                "package records draws it",
-	"Broker.EraseHistory":            "package records draws it",
+	"Broker.Job":                     "package jobs",
+	"Broker.Jobs":                    "package jobs draws it",
+	"Broker.EraseJob":                "package jobs draws it",
+	"Broker.EraseHistory":            "package jobs draws it",
 	"Broker.Reschedule":              "the model of the machine draws its command; semantics_reschedule_test.go",
 	"Broker.PauseSchedule":           "it changes no message: semantics_schedule_control_test.go",
 	"Broker.ResumeSchedule":          "as Broker.PauseSchedule",
@@ -717,7 +717,7 @@ var undrawn = map[string]string{
 	"Options.Dir":                    "the model has an engine in memory",
 	"Options.InMemory":               "the model has an engine in memory",
 	"Options.DirWait":                "the model has no directory: directory_lock_test.go",
-	"Options.Offsite":                "the model has no directory: internal/test/offsite, internal/test/offsiteuse",
+	"Options.Offsite":                "the model has no directory: internal/test/offsite",
 	"Options.Preallocate":            "without effect with an engine",
 	"Options.MinFreeDisk":            "without effect with an engine: min_free_disk_test.go",
 	"Options.MemoryLimit":            "memory_limit_test.go",
@@ -766,7 +766,7 @@ var undrawn = map[string]string{
 	"Queue.ZeroBytes":              "likewise",
 	"Queue.DeadLetterRefused":      "likewise",
 	"Queue.QuorumPriorities":       "likewise",
-	"Queue.History":                "package records draws it",
+	"Queue.History":                "package jobs draws it",
 	"Queue.MaxCrashes":             "semantics_crashes_test.go, and TestContainmentIsDeterministic of internal/machine",
 	"Queue.TTLGeneration":          "jobtest/rabbitmqsettings.go, and the reference model of internal/machine",
 	"DeadLetter.DiscardUnroutable": "jobtest/deadletters.go",

@@ -31,7 +31,7 @@ import (
 )
 
 var (
-	repairs    = flag.Int("repair.count", testenv.Size(40, 150), "damaged directories that TestRepairDrawn repairs")
+	repairs    = flag.Int("repair.count", testenv.Size(testenv.Quick(20, 40), 150), "damaged directories that TestRepairDrawn repairs")
 	repairSeed = flag.Uint64("repair.seed", 0, "first seed of TestRepairDrawn; 0: that of testenv.Seed")
 )
 
@@ -508,7 +508,7 @@ func TestRepairCutOff(t *testing.T) {
 			}
 		}
 		for n := 1; ; n++ {
-			if testing.Short() && n%8 > 0 || !invariant.Costly && n%testenv.Size(12, 4) > 0 {
+			if testing.Short() && n%8 > 0 || !invariant.Costly && n%testenv.Size(testenv.Quick(36, 12), 4) > 0 {
 				continue // all are tried where there is more time
 			}
 			disk := f.Disk(t)
@@ -772,4 +772,29 @@ func TestRepairEvictsNothingForItsRepeats(t *testing.T) {
 		send(t, b, "q", "1", "2", "3", "4")
 		require.Equal(t, []string{"2", "3", "4"}, brokertest.Drain(t, b, "q"))
 	}
+}
+
+// A repair refuses a directory that is foreign, newer or in use, and finds nothing to do in a sound one.
+func TestRepairRefused(t *testing.T) {
+	ctx, dir := t.Context(), t.TempDir()
+	_, err := bourse.Repair(ctx, dir)
+	require.ErrorIs(t, err, bourse.ErrForeignDir, "empty")
+	_, err = bourse.Repair(ctx, filepath.Join(dir, "none"))
+	require.ErrorIs(t, err, os.ErrNotExist)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "letter"), []byte("dear"), 0o600))
+	_, err = bourse.Repair(ctx, dir)
+	require.ErrorIs(t, err, bourse.ErrForeignDir)
+
+	dir = t.TempDir()
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
+	require.NoError(t, err)
+	_, err = bourse.Repair(ctx, dir)
+	require.ErrorIs(t, err, bourse.ErrDirInUse)
+	require.NoError(t, b.Close())
+	r, err := bourse.Repair(ctx, dir)
+	require.NoError(t, err)
+	require.Equal(t, bourse.RepairReport{}, r)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "FORMAT"), []byte("bourse log, format 2\n"), 0o600))
+	_, err = bourse.Repair(ctx, dir)
+	require.ErrorIs(t, err, bourse.ErrForeignDir, "newer")
 }

@@ -56,7 +56,7 @@ func circlings() map[string]circling {
 }
 
 func TestPublishWhatWasDelivered(t *testing.T) {
-	testenv.RapidChecks(t, 15)
+	testenv.RapidChecks(t, testenv.Quick(4, 15))
 	for name, c := range circlings() {
 		if c.queue.Name == "" {
 			c.queue.Name = "q"

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // deploy is a directory whose program is replaced.
@@ -25,7 +26,7 @@ type deploy struct {
 // broker is idle.
 func newDeploy(t *testing.T, opts bourse.Options, downtime time.Duration, ds ...bourse.Declaration) *deploy {
 	d := &deploy{T: t, clock: bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)), opts: opts}
-	d.opts.Dir = t.TempDir()
+	d.opts.Dir = simulatedDir(t)
 	d.opts.Clock = d.clock
 	d.opts.Preallocate = 1
 	d.b = open(t, d.opts, append(ds, bourse.Queue{Name: "q"})...)
@@ -127,6 +128,7 @@ func TestScheduleWaitSkipsNoRun(t *testing.T) {
 			{time.Minute, 30 * time.Second, 5 * time.Minute, 4 * time.Minute},
 		} {
 			t.Run(fmt.Sprint(policy, row), func(t *testing.T) {
+				testenv.SkipUnlessSampled(t, 3)
 				s := bourse.Schedule{Name: "s", Every: row.every, CatchUp: policy, Message: bourse.Message{RoutingKey: "q"}}
 				runs := func(wait time.Duration) []any {
 					d := newDeploy(t, bourse.Options{ScheduleWait: wait}, row.downtime, s)

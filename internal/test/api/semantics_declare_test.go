@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -55,6 +56,7 @@ func TestCheckReadsCronAsDeclareDoes(t *testing.T) {
 
 // Declarations beyond a limit do not reach the log, and neither do duplicates within a call.
 func TestSemanticsDeclareCountsFirst(t *testing.T) {
+	testenv.NotQuick(t)
 	inProcessOnly(t, "a call of that size is refused before it is sent")
 	b := open(t, bourse.Options{}, bourse.Exchange{Name: "h", Kind: bourse.HeadersMatch}, bourse.Queue{Name: "q"})
 	large, many := make([]bourse.Declaration, 2000), make([]bourse.Declaration, bourse.MaxBindings+1)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -185,7 +186,9 @@ func TestSemanticsGroupsDelayed(t *testing.T) {
 }
 
 // A dead letter keeps its group, which orders it in the dead-letter queue.
-func TestSemanticsGroupsOfTheDead(t *testing.T) {
+func TestSemanticsGroupsOfTheDead(t *testing.T) { synctest.Test(t, testSemanticsGroupsOfTheDead) }
+
+func testSemanticsGroupsOfTheDead(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
 	sendGroup(t, b, "a1", "a2", "b1")
@@ -209,7 +212,7 @@ func TestSemanticsGroupsOfTheDead(t *testing.T) {
 
 // A restart keeps the order within groups, their rotation, and what blocks them.
 func TestSemanticsGroupsRestart(t *testing.T) {
-	clock, dir := newClock(), t.TempDir()
+	clock, dir := newClock(), simulatedDir(t)
 	b := open(t, bourse.Options{Clock: clock, Dir: dir}, bourse.Queue{Name: "q"})
 	sendGroup(t, b, "a1", "a2", "b1", "b2")
 	d, err := b.Get(ctx, "q")

@@ -262,7 +262,7 @@ func TestLengthOfDeadLetterQueueThatDrops(t *testing.T) {
 // A dead letter that exceeds its target's MaxBytes waits until that queue is empty. It is neither lost nor stuck.
 func TestLengthOfLargeDeadLetter(t *testing.T) {
 	for _, overflow := range []bourse.Overflow{bourse.RejectPublish, bourse.DropHead, bourse.Block} {
-		t.Run(overflow.String(), func(t *testing.T) {
+		testenv.InBubble(t, overflow.String(), func(t *testing.T) {
 			clock := newClock()
 			b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "dead", MaxBytes: 200, Overflow: overflow},
 				bourse.Exchange{Name: "dlx", Kind: bourse.Fanout}, bourse.Binding{Exchange: "dlx", Queue: "dead"},

@@ -127,6 +127,7 @@ func TestPoisonTakesOneHandler(t *testing.T) {
 			{1, 2, 2}, {1, 2, 0}, {2, 1, 1}, {2, 1, 0},
 		} {
 			t.Run(fmt.Sprintf("%s/%d of %d,prefetch=%d", p.name, c.works, c.concurrency, c.prefetch), func(t *testing.T) {
+				testenv.SkipUnlessSampled(t, 4)
 				queue := p.queue
 				queue.MaxRetries = bourse.NoLimit
 				each := int64(length / poisonJob)

@@ -212,7 +212,7 @@ func awaitFsyncOfParked(t *testing.T, b *bourse.Broker, ids ...string) {
 
 // A caller that cancels a Replay while a move is in flight learns that the outcome is unknown.
 func TestSemanticsReplayUnknown(t *testing.T) {
-	t.Run("not answered", func(t *testing.T) {
+	testenv.InBubble(t, "not answered", func(t *testing.T) {
 		fs := newHeldFS()
 		b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q"})
 		die(t, b, "q", "one", "two")
@@ -231,7 +231,7 @@ func TestSemanticsReplayUnknown(t *testing.T) {
 		require.ErrorIs(t, err, context.Canceled)
 		require.ErrorIs(t, err, bourse.ErrUnknownOutcome)
 	})
-	t.Run("between two logs", func(t *testing.T) {
+	testenv.InBubble(t, "between two logs", func(t *testing.T) {
 		inProcessOnly(t, "the cancel must come between two steps of the broker")
 		waitCtx, giveUp := context.WithCancel(ctx)
 		var moving atomic.Bool

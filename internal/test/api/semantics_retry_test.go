@@ -123,7 +123,7 @@ func TestSemanticsRetryJitter(t *testing.T) {
 
 // A message in backoff counts against no prefetch and no deadline, and its backoff continues across a restart.
 func TestSemanticsRetryBacksOff(t *testing.T) {
-	clock, dir := newClock(), t.TempDir()
+	clock, dir := newClock(), simulatedDir(t)
 	q := bourse.Queue{Name: "q", AckDeadline: time.Second, Retry: bourse.Backoff{Pauses: []time.Duration{time.Hour}}}
 	b := open(t, bourse.Options{Clock: clock, Dir: dir}, q)
 	send(t, b, "q", "a", "b")

@@ -120,6 +120,7 @@ func TestSemanticsScheduleRuns(t *testing.T) {
 
 // Three schedules run for a year in a zone with daylight saving time, each exactly at its times.
 func TestSemanticsScheduleOverAYear(t *testing.T) {
+	testenv.NotQuick(t)
 	clock := newClock()
 	zone, err := time.LoadLocation("America/New_York")
 	require.NoError(t, err)
@@ -176,7 +177,7 @@ var policies = []struct {
 func TestSemanticsScheduleAfterADownTime(t *testing.T) {
 	for _, row := range policies {
 		t.Run(fmt.Sprint(row.policy, row.late), func(t *testing.T) {
-			clock, dir := newClock(), t.TempDir()
+			clock, dir := newClock(), simulatedDir(t)
 			s := bourse.Schedule{Name: "s", Every: time.Hour, CatchUp: row.policy, Message: bourse.Message{RoutingKey: "q"}}
 			b := open(t, bourse.Options{Clock: clock, Dir: dir}, bourse.Queue{Name: "q"}, s)
 			advance(t, b, clock, 2*time.Hour+30*time.Minute)
@@ -214,7 +215,7 @@ func TestSemanticsScheduleAfterAJump(t *testing.T) {
 // A schedule with CatchUpAll misses a year. The latest thousand runs are published, and the others are counted up to a limit.
 func TestSemanticsScheduleCatchesUpToALimit(t *testing.T) {
 	testenv.OnlyLong(t)
-	clock, dir := newClock(), t.TempDir()
+	clock, dir := newClock(), simulatedDir(t)
 	s := bourse.Schedule{Name: "s", Cron: "0 * * * *", CatchUp: bourse.CatchUpAll, Message: bourse.Message{RoutingKey: "q"}}
 	b := open(t, bourse.Options{Clock: clock, Dir: dir}, bourse.Queue{Name: "q"}, s)
 	barrier(t, b, clock)
@@ -230,7 +231,7 @@ func TestSemanticsScheduleCatchesUpToALimit(t *testing.T) {
 
 // Setting the clock back repeats no run, whether the broker is open or restarts.
 func TestSemanticsScheduleSetBack(t *testing.T) {
-	clock, dir := newClock(), t.TempDir()
+	clock, dir := newClock(), simulatedDir(t)
 	s := bourse.Schedule{Name: "s", Cron: "@hourly", CatchUp: bourse.CatchUpAll, Message: bourse.Message{RoutingKey: "q"}}
 	b := open(t, bourse.Options{Clock: wallOnly(clock), Dir: dir}, bourse.Queue{Name: "q"}, s)
 	advance(t, b, clock, 3*time.Hour)
@@ -567,7 +568,7 @@ func TestSemanticsScheduleWithoutItsZone(t *testing.T) {
 		for _, restart := range []bool{false, true} {
 			t.Run(fmt.Sprint(row.policy, restart), func(t *testing.T) {
 				l, clock := new(logged), bourse.NewTestClock(midnight.Add(-time.Minute))
-				opts := bourse.Options{Dir: t.TempDir(), Clock: clock}
+				opts := bourse.Options{Dir: simulatedDir(t), Clock: clock}
 				s := bourse.Schedule{Name: "s", Cron: "*/5 0 * * *", TimeZone: "Test_Zone", CatchUp: row.policy,
 					Message: bourse.Message{RoutingKey: "q"}}
 				appear()

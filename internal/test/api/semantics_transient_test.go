@@ -29,7 +29,7 @@ import (
 var inMemory = bourse.Message{Transient: true}
 
 func TestTransientMessageWritesNothing(t *testing.T) {
-	b := open(t, bourse.Options{Dir: t.TempDir()}, bourse.Queue{Name: "q", MaxRetries: 2})
+	b := open(t, bourse.Options{Dir: simulatedDir(t)}, bourse.Queue{Name: "q", MaxRetries: 2})
 	s := consume(t, b, "q", 10)
 	barrier(t, b, nil)
 	before := inspect.Stats(t, b).Storage

@@ -242,6 +242,7 @@ func TestDelayClockBack(t *testing.T) {
 
 // 100,000 delays from a second to seven months each end once and on time, under a test clock.
 func TestDelayMany(t *testing.T) {
+	testenv.NotQuick(t)
 	inProcessOnly(t, "a barrier does not wait for more deliveries than a connection carries at once")
 	n := testenv.Size(2_000, 20_000)
 	if testing.Short() || invariant.Costly { // which looks at all that waits after each command

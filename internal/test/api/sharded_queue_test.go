@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -249,6 +250,10 @@ func BenchmarkPublishBesideShards(b *testing.B) {
 }
 
 func TestReplayFromShardsLeavesWhatComesLater(t *testing.T) {
+	synctest.Test(t, testReplayFromShardsLeavesWhatComesLater)
+}
+
+func testReplayFromShardsLeavesWhatComesLater(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "dead", Shards: 4, Status: bourse.StatusMemory{Window: time.Hour}},
 		bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{RoutingKey: "dead"}})
 	q, _ := inspect.Queue(t, b, "dead")

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -102,7 +103,7 @@ func TestStatusHoldsAfterAPowerCut(t *testing.T) {
 		bourse.JobDead:      func(_ *bourse.Broker, d *bourse.Delivery) error { return d.Reject("no") },
 		bourse.JobCancelled: func(b *bourse.Broker, d *bourse.Delivery) error { return b.Abort(ctx, "q", d.ID) },
 	} {
-		t.Run(string(name), func(t *testing.T) {
+		testenv.InBubble(t, string(name), func(t *testing.T) {
 			fs, q := new(storage.MemFS), tracking
 			q.DeadLetter.Discard = true // or the move would sync the log
 			b := open(t, bourse.Options{Engine: onFS(t, fs)}, q)
@@ -132,7 +133,9 @@ func TestStatusIsSyncedOnce(t *testing.T) {
 	testenv.Within("a status that needs no sync", func() { require.Equal(t, want, statusOf(t, b, "a")) })
 }
 
-func TestStatusWithALogForEachQueue(t *testing.T) {
+func TestStatusWithALogForEachQueue(t *testing.T) { synctest.Test(t, testStatusWithALogForEachQueue) }
+
+func testStatusWithALogForEachQueue(t *testing.T) {
 	b := open(t, bourse.Options{Engine: brokertest.PerQueue(onFS(t, new(storage.MemFS)))}, tracking)
 	require.NoError(t, enqueueAndGet(t, b, "a").Reject("no"))
 	testenv.Until(t, func() bool { return statusOf(t, b, "a").Where != nil })
@@ -149,7 +152,9 @@ func TestStatusOfATransientQueue(t *testing.T) {
 }
 
 // Cancel leaves a handler alone, as it always did. A job that is aborted while it waits for a handler does not begin.
-func TestAbortBesideCancel(t *testing.T) {
+func TestAbortBesideCancel(t *testing.T) { synctest.Test(t, testAbortBesideCancel) }
+
+func testAbortBesideCancel(t *testing.T) {
 	b := open(t, bourse.Options{}, tracking)
 	began, finish := make(chan context.Context, 9), make(chan struct{})
 	_, err := b.StartWork(t.Context(), "q", func(ctx context.Context, _ *bourse.Delivery) error {
@@ -207,6 +212,11 @@ func TestAbortJustBeforeTheHandler(t *testing.T) {
 
 // Results are larger than the messages, and the checkpoint that frees the disk holds megabytes of them.
 func TestResultsLetAFullDiskDrain(t *testing.T) {
+	testenv.NotQuick(t)
+	synctest.Test(t, testResultsLetAFullDiskDrain)
+}
+
+func testResultsLetAFullDiskDrain(t *testing.T) {
 	if invariant.Costly {
 		t.Skip("thousands of messages, walked after each command")
 	}
@@ -238,6 +248,7 @@ func TestResultsLetAFullDiskDrain(t *testing.T) {
 }
 
 func TestOutcomesKeepNoPublisherOut(t *testing.T) {
+	testenv.NotQuick(t)
 	if invariant.Costly {
 		t.Skip("thousands of outcomes, walked after each command")
 	}

@@ -611,7 +611,9 @@ func TestReadErrorsUnderTraffic(t *testing.T) {
 // Goal: an idle broker writes nothing. Method: queues of many kinds have backlogs and idle consumers. The test clock moves through a day,
 // and the test counts what reaches the file system and the log.
 
-func TestIdleBrokerWritesNothing(t *testing.T) {
+func TestIdleBrokerWritesNothing(t *testing.T) { synctest.Test(t, testIdleBrokerWritesNothing) }
+
+func testIdleBrokerWritesNothing(t *testing.T) {
 	noLeaks(t)
 	var changes atomic.Int64
 	ffs := &storage.FaultFS{FS: &storage.MemFS{}, Rule: func(op, _ string, _ int) error {

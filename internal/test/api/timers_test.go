@@ -391,7 +391,7 @@ func TestTimeSetBack(t *testing.T) {
 
 // Downtime counts towards a delay.
 func TestTimeOverRestart(t *testing.T) {
-	clock, dir := newClock(), t.TempDir()
+	clock, dir := newClock(), simulatedDir(t)
 	b := open(t, bourse.Options{Clock: clock, Dir: dir}, bourse.Queue{Name: "q"})
 	send(t, b, "q", "a", "b")
 	for _, after := range []time.Duration{time.Minute, time.Hour} {

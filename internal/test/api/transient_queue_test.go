@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -26,7 +27,7 @@ import (
 )
 
 func TestTransientWritesNothing(t *testing.T) {
-	b := open(t, bourse.Options{Dir: t.TempDir()}, bourse.Queue{Name: "q", Transient: true, Priorities: 3})
+	b := open(t, bourse.Options{Dir: simulatedDir(t)}, bourse.Queue{Name: "q", Transient: true, Priorities: 3})
 	barrier(t, b, nil)
 	before := inspect.Stats(t, b).Storage.Records
 	s := consume(t, b, "q", 10)
@@ -54,7 +55,7 @@ func TestTransientWritesNothing(t *testing.T) {
 
 // A reply queue for one request must cause no fsync when it is declared, bound or deleted.
 func TestTransientQueueNeedsNoSync(t *testing.T) {
-	b := open(t, bourse.Options{Dir: t.TempDir()}, bourse.Queue{Name: "durable"}, bourse.Exchange{Name: "topic", Kind: bourse.Topic})
+	b := open(t, bourse.Options{Dir: simulatedDir(t)}, bourse.Queue{Name: "durable"}, bourse.Exchange{Name: "topic", Kind: bourse.Topic})
 	barrier(t, b, nil)
 	before := inspect.Stats(t, b).Storage.Syncs
 	for i := range 20 {
@@ -86,6 +87,11 @@ func TestTransientQueueNeedsNoSync(t *testing.T) {
 
 // A reply queue costs about the same beside thousands of others. The test measures the work in allocated bytes.
 func TestTransientQueueBesideMany(t *testing.T) {
+	testenv.NotQuick(t)
+	synctest.Test(t, testTransientQueueBesideMany)
+}
+
+func testTransientQueueBesideMany(t *testing.T) {
 	if invariant.Costly {
 		t.Skip("the assertions go over all queues")
 	}

@@ -1,3 +1,5 @@
+//go:build ci || long
+
 package architecture_test
 
 // Goal: imports go one way, the state machine is deterministic, and the clock and the file system are used only where a test can replace
@@ -274,13 +276,14 @@ func newSource(p, text string) (*source, error) {
 // listed is what the go command says about one package.
 type listed struct {
 	ImportPath, Export string
+	ForTest            string // the package for whose tests this one is compiled again
 	GoFiles            []string
 	Module             *struct{ Path string }
 }
 
 func goList(t *testing.T, args ...string) []listed {
 	t.Helper()
-	cmd := exec.Command("go", append([]string{"list", "-json=ImportPath,Export,GoFiles,Module"}, args...)...)
+	cmd := exec.Command("go", append([]string{"list", "-json=ImportPath,Export,ForTest,GoFiles,Module"}, args...)...)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
 	if err != nil {
@@ -310,15 +313,15 @@ func linkedBy(t *testing.T, pkg string) []string {
 	return modules
 }
 
-// exportData returns a lookup of what packages export, and the Go files of the last of them.
+// exportData returns a lookup of what packages export, and the Go files of each, by its import path.
 // It comes from the build cache, where the build of this test has put most of it.
-func exportData(t *testing.T, packages ...string) (lookup importer.Lookup, files []string) {
+func exportData(t *testing.T, packages ...string) (lookup importer.Lookup, files map[string][]string) {
 	t.Helper()
 	exports := map[string]string{}
+	files = map[string][]string{}
 	for _, l := range goList(t, append([]string{"-export", "-deps"}, packages...)...) {
-		// Dependencies come first, so the last entry is the last requested package.
 		exports[l.ImportPath] = l.Export
-		files = l.GoFiles
+		files[l.ImportPath] = l.GoFiles
 	}
 	return func(p string) (io.ReadCloser, error) { return os.Open(exports[p]) }, files
 }
@@ -326,11 +329,15 @@ func exportData(t *testing.T, packages ...string) (lookup importer.Lookup, files
 // typeCheckPure adds type information to the pure files.
 func typeCheckPure(t *testing.T, files []*source) {
 	t.Helper()
+	var packages []string
 	for _, folder := range pureFolders {
-		lookup, names := exportData(t, "./"+folder)
+		packages = append(packages, modulePath+"/"+folder)
+	}
+	lookup, names := exportData(t, packages...)
+	for i, folder := range pureFolders {
 		var pkg []*source
 		for _, s := range files {
-			if s.dir() == folder && slices.Contains(names, path.Base(s.path)) {
+			if s.dir() == folder && slices.Contains(names[packages[i]], path.Base(s.path)) {
 				pkg = append(pkg, s)
 			}
 		}

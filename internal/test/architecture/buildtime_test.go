@@ -1,7 +1,8 @@
+//go:build ci || long
+
 package architecture_test
 
-// Goal: a program that imports bourse compiles each B-tree once. The compiler instantiates a generic type again in every package that can
-// reach it, see package internal/btree. Method: the symbols in the compiled packages, which come from the build cache.
+// Goal: nothing large is compiled twice, by a program that imports bourse or by go test.
 
 import (
 	"os"
@@ -12,6 +13,20 @@ import (
 	"testing"
 )
 
+// If a package has tests inside it, go test compiles it once more, together with them. If its external tests also import a package that
+// depends on it, all that lies between is compiled again too. Only the small helpers of tests may pay for that.
+func TestNoTestCompilesAnotherPackageAgain(t *testing.T) {
+	for _, pkg := range goList(t, "-deps", "-test", "./...") {
+		imported, _, _ := strings.Cut(pkg.ImportPath, " ")
+		isOwn := pkg.ForTest == "" || strings.TrimSuffix(imported, "_test") == pkg.ForTest
+		if !isOwn && !forTestsOnly(imported) {
+			t.Errorf("the tests of %s compile %s again: move those that import it to another package", pkg.ForTest, imported)
+		}
+	}
+}
+
+// The compiler instantiates a generic type again in every package that can reach it, see package internal/btree. This test reads the
+// symbols in the compiled packages, which come from the build cache.
 func TestTreesAreCompiledOnce(t *testing.T) {
 	info, _ := debug.ReadBuildInfo()
 	if info != nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {

@@ -1,3 +1,5 @@
+//go:build ci || long
+
 package architecture_test
 
 // This file has the tables of what each package may import.
@@ -23,7 +25,7 @@ var layout = map[string]struct {
 			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair", "internal/offline/backupfile",
 			"internal/logapi", "internal/direct",
 		}},
-	"internal/jobs/pool": {tests: append([]string{".", "storage", "internal/machine"}, testModules...), imports: []string{
+	"internal/jobs/pool": {tests: testModules, imports: []string{
 		"engine", "internal/model", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
 		"internal/guard", "internal/meter", "internal/jobs/collect", "internal/logging", "internal/jobhealth", "internal/diskhealth",
 	}},
@@ -34,7 +36,6 @@ var layout = map[string]struct {
 	"internal/diskhealth": {tests: testModules, imports: []string{"engine", "internal/errtext", "internal/model"}},
 	"internal/jobhealth":  {tests: testModules, imports: []string{"internal/model", "internal/clock", "internal/logging"}},
 	"internal/jobs/collect": {
-		tests:   append([]string{".", "storage"}, testModules...),
 		imports: []string{"internal/model", "internal/clock", "internal/guard", "internal/invariant", "internal/logging"},
 	},
 	"internal/embedded": {tests: append([]string{"internal/route", "internal/wire"}, testModules...), imports: []string{
@@ -102,7 +103,7 @@ var layout = map[string]struct {
 		".", "engine", "internal/backend", "internal/errtext", "internal/model", "internal/topology",
 	}},
 
-	"internal/offline/repair": {tests: append([]string{"."}, testModules...), imports: []string{
+	"internal/offline/repair": {imports: []string{
 		"engine", "storage", "internal/model", "internal/topology", "internal/machine", "internal/errtext", "internal/wire",
 		"internal/localengine", "internal/payload", "internal/logapi",
 	}},
@@ -126,7 +127,7 @@ var layout = map[string]struct {
 		"engine", "internal/model", "internal/errtext", "internal/backend", "internal/chans",
 	}},
 	"internal/cron":  {tests: testModules, imports: []string{"engine", "internal/model", "internal/cron/zones", "github.com/robfig/cron/v3"}},
-	"internal/clock": {tests: append([]string{"."}, testModules...), imports: []string{"internal/model"}},
+	"internal/clock": {tests: testModules, imports: []string{"internal/model"}},
 	"internal/meter": {tests: testModules, imports: []string{"internal/model", "internal/topology"}},
 	"internal/guard": {tests: testModules, imports: []string{"internal/errtext", "internal/model"}},
 	"internal/chans": {tests: testModules},
@@ -235,7 +236,7 @@ var layout = map[string]struct {
 		"engine", "internal/rabbitmq/amqpprop", "internal/chans",
 		"internal/backend", "internal/model", // for the ack deadline of a delivery
 		"internal/route", // for the variants of a binding
-	}, tests: append([]string{"admin", "storage", "remote", "internal/rabbitmq/amqpprop", "internal/topology"}, testModules...)},
+	}, tests: append([]string{"storage", "remote", "internal/rabbitmq/amqpprop", "internal/topology"}, testModules...)},
 	"amqp/management": {tests: append(testModules, "storage"), imports: []string{
 		".", "amqp", "engine", "internal/server/accept", "internal/rabbitmq/amqpnote", "internal/backend", "internal/clock",
 		"internal/model", "internal/rabbitmq/pcre", "internal/server/users", "internal/server/httplimit", "internal/server/openfiles",
@@ -249,7 +250,7 @@ var layout = map[string]struct {
 
 	"amqp/internal/differential": {tests: append([]string{".", "admin", "amqp", "internal/rabbitmq/amqpdefs"}, testModules...)},
 	"amqp/internal/deploymenttest": {tests: append([]string{
-		".", "admin", "amqp", "remote", "internal/rabbitmq/amqpnote", "internal/server/deployment",
+		".", "admin", "amqp", "remote", "internal/rabbitmq/amqpnote", "internal/rabbitmq/amqpargs", "internal/server/deployment",
 	}, testModules...)},
 
 	// A module of its own: it needs database drivers and servers.

@@ -1,3 +1,5 @@
+//go:build ci || long
+
 package architecture_test
 
 // Goal: each rule finds the violations that it is meant for, and nothing else. Method: sources with one planted violation each, and sources

@@ -1,3 +1,5 @@
+//go:build ci || long
+
 package architecture_test
 
 // A log finds the optional methods of a proposal by type assertions. One that is forgotten or misspelt therefore compiles, and may show

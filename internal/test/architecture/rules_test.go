@@ -1,3 +1,5 @@
+//go:build ci || long
+
 package architecture_test
 
 // This file has the rules. Each function returns the violations of its rule in one file.

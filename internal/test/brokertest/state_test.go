@@ -1,3 +1,5 @@
+//go:build ci || long
+
 package brokertest_test
 
 import (

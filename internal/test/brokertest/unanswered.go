@@ -71,3 +71,14 @@ func (u *unanswering) Consumers(ctx context.Context, queue string) ([]model.Cons
 	}
 	return u.Backend.Consumers(ctx, queue)
 }
+
+// WithOldMember returns b as a cluster that has a member of the last release.
+func WithOldMember(b *bourse.Broker) *bourse.Broker {
+	parts := backend.PartsOf(b)
+	mixed, _ := backend.NewBroker(oldMember{parts.Backend}, parts.Clock, parts.Log).(*bourse.Broker)
+	return mixed
+}
+
+type oldMember struct{ backend.Backend }
+
+func (oldMember) NeedSafeDefaults(context.Context) error { return bourse.ErrInvalid }

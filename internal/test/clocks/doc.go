@@ -5,4 +5,5 @@
 //   - timers_test.go: what ends after a duration or at a time of day, and its oracle
 //   - schedules_test.go: the schedules, and their oracle
 //   - cases_test.go: the cells that always run, and cases beside the crossing
+//   - testclock_test.go: the TestClock itself
 package clocks

@@ -191,7 +191,7 @@ func TestEverythingThatDependsOnTime(t *testing.T) {
 		subjects[name] = s
 	}
 	all := histories()
-	oneIn := testenv.Size(36, 1)
+	oneIn := testenv.Size(testenv.Quick(150, 36), 1)
 	for name, s := range subjects {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

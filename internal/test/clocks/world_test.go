@@ -12,8 +12,14 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
+
+func TestMain(m *testing.M) {
+	testenv.CollectRarely()
+	m.Run()
+}
 
 const day = 24 * time.Hour
 

@@ -15,8 +15,14 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
+
+func TestMain(m *testing.M) {
+	testenv.CollectRarely()
+	m.Run()
+}
 
 // host has the disk of a single process. Its methods are moves. Module replicate has the moves into a cluster and out of it.
 type host struct {

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/durable"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -178,6 +179,7 @@ func TestNoPublishEvictsARepairedBacklog(t *testing.T) {
 		for _, acked := range []int{1, 70} { // within the limit, and beyond both the limit and what an eviction scans
 			for _, m := range []bourse.Message{{}, {GroupID: "g"}, {Delay: day}} {
 				t.Run(fmt.Sprint(name, acked, m.GroupID, m.Delay), func(t *testing.T) {
+					testenv.SkipUnlessSampled(t, 4)
 					withGap(t, q, func(g *behindGap) { g.evictBesideRepaired(acked, m) })
 				})
 			}

@@ -182,6 +182,7 @@ func TestDeploys(t *testing.T) {
 					if isWhole || isPlain || isSampled {
 						name := fmt.Sprintf("%s/%s/%s/%s", program.name, activity.name, rollout.name, ending.name)
 						t.Run(name, func(t *testing.T) {
+							testenv.SkipUnlessSampled(t, 8)
 							simulate(t, program, scenario{activity: activity, rollout: rollout, ending: ending}.play)
 						})
 					}

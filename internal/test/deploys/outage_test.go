@@ -86,6 +86,7 @@ func TestOutages(t *testing.T) {
 					}
 					s := swallowing{reach, load, time.Duration(p) * 2100 * time.Millisecond, time.Duration(n)*time.Second - 100*time.Millisecond}
 					t.Run(fmt.Sprintf("%s/%s/load=%t/phase=%v/length=%v", program.name, reach.name, load, s.phase, s.length), func(t *testing.T) {
+						testenv.SkipUnlessSampled(t, 6)
 						simulate(t, program, s.play)
 					})
 				}

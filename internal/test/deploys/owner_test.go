@@ -22,7 +22,7 @@ import (
 )
 
 func inEachProgram(t *testing.T, f func(w *world)) {
-	for _, p := range programs {
+	for _, p := range testenv.Sample(t, len(programs), programs) {
 		t.Run(p.name, func(t *testing.T) { simulate(t, p, f) })
 	}
 }
@@ -83,6 +83,7 @@ func TestAJobThatEndsItsProcessIsContained(t *testing.T) {
 	for _, c := range cases {
 		for _, handlers := range []int{1, 4} {
 			t.Run(fmt.Sprintf("%s/handlers=%d", c.name, handlers), func(t *testing.T) {
+				testenv.SkipUnlessSampled(t, 6)
 				simulate(t, c.program, func(w *world) {
 					w.concurrency = handlers
 					sound := job{name: "sound", takes: 100 * time.Millisecond}
@@ -302,7 +303,7 @@ func TestOrderlyDeploysNeedNoAtomicConditionalWrite(t *testing.T) {
 			context.AfterFunc(ctx, w.load())
 			time.Sleep(82 * time.Millisecond)
 		}
-		for n := range testenv.Size(6, 20) {
+		for n := range testenv.Size(testenv.Quick(2, 6), 20) {
 			time.Sleep(time.Second + time.Duration(n)*17*time.Millisecond)
 			next := w.deploy(fmt.Sprint("new", n), release{})
 			w.must(settleTime, "the newcomer is ready", func() bool { return w.current(next).isReady() })
@@ -340,5 +341,8 @@ func TestAnIdleOwnerCostsAtMostTwoDollarsAMonth(t *testing.T) {
 		w.judge(0)
 	}
 	inEachProgram(t, func(w *world) { measure(w, release{}) })
-	t.Run("without Wait", func(t *testing.T) { inEachProgram(t, func(w *world) { measure(w, release{noWait: true}) }) })
+	t.Run("without Wait", func(t *testing.T) {
+		testenv.SkipUnlessSampled(t, 3)
+		inEachProgram(t, func(w *world) { measure(w, release{noWait: true}) })
+	})
 }

@@ -55,6 +55,7 @@ func TestASecondInstanceWithoutWait(t *testing.T) {
 				continue
 			}
 			t.Run(fmt.Sprintf("%s/wait=%t/copy=%t/load=%t", program.name, !noWait, copies, load), func(t *testing.T) {
+				testenv.SkipUnlessSampled(t, 9)
 				simulate(t, program, func(w *world) {
 					dir, strayDir := w.t.TempDir(), w.t.TempDir()
 					r := w.first(release{noWait: noWait, dir: dir})

@@ -89,7 +89,7 @@ func differingStartIsRefused(c *callers) {
 		return err
 	}
 	attempt := func(n int) bourse.Message {
-		now := time.Unix(2e9+int64(n), 0)
+		now := time.Now().Add(time.Hour + time.Duration(n)*time.Second)
 		return bourse.Message{Timestamp: now, DeliverAt: now, TTL: time.Hour + time.Duration(n), Headers: map[string]any{
 			"tenant": "acme", "traceparent": fmt.Sprint(n), "X-B3-SpanId": fmt.Sprint(n), "sent": now,
 		}}

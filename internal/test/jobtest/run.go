@@ -29,10 +29,11 @@ const (
 // it exceeds the broker's own timeouts.
 const concurrentCases = 16
 
-// Run runs all cases concurrently on brokers, which are one broker or the nodes of one cluster. Their clock must be the real one.
-func Run(t *testing.T, brokers ...*bourse.Broker) {
+// Run runs the cases concurrently on brokers, which are one broker or the nodes of one cluster. Their clock must be the real one. A quick
+// run has a sample of one case in oneIn.
+func Run(t *testing.T, oneIn int, brokers ...*bourse.Broker) {
 	slots := make(chan struct{}, concurrentCases)
-	runAll(t, func(ctx context.Context, run func(*callers)) {
+	runAll(t, oneIn, func(ctx context.Context, run func(*callers)) {
 		slots <- struct{}{}
 		defer func() { <-slots }()
 		t.Run(nameOf(run), func(t *testing.T) { runCase(ctx, t, t.Name(), run, brokers) })
@@ -40,8 +41,8 @@ func Run(t *testing.T, brokers ...*bourse.Broker) {
 }
 
 // RunInBubble is Run without subtests, which a testing/synctest bubble does not allow.
-func RunInBubble(t *testing.T, brokers ...*bourse.Broker) {
-	runAll(t, func(ctx context.Context, run func(*callers)) { runCase(ctx, t, nameOf(run), run, brokers) })
+func RunInBubble(t *testing.T, oneIn int, brokers ...*bourse.Broker) {
+	runAll(t, oneIn, func(ctx context.Context, run func(*callers)) { runCase(ctx, t, nameOf(run), run, brokers) })
 }
 
 // nameOf returns the name of a case's function.
@@ -51,12 +52,12 @@ func nameOf(run func(*callers)) string {
 }
 
 // runAll calls start for each case, concurrently. It names the cases that hang, and ends their context.
-func runAll(t *testing.T, start func(context.Context, func(*callers))) {
+func runAll(t *testing.T, oneIn int, start func(context.Context, func(*callers))) {
 	ctx, stop := context.WithCancelCause(t.Context())
 	defer stop(nil)
 	running := map[string]bool{}
 	ended := make(chan string, len(cases))
-	for _, run := range cases {
+	for _, run := range testenv.Sample(t, oneIn, cases) {
 		running[nameOf(run)] = true
 		go func() { // awaited below
 			defer func() { ended <- nameOf(run) }()

@@ -1,3 +1,5 @@
+//go:build ci || long
+
 package jobtest
 
 import (
@@ -29,7 +31,7 @@ func amongMany(run func(*callers)) func(*testing.T) {
 			for range 1000 {
 				go func() { <-t.Context().Done() }()
 			}
-			RunInBubble(t, brokertest.Open(t, bourse.Options{}))
+			RunInBubble(t, 1, brokertest.Open(t, bourse.Options{}))
 		})
 	}
 }
@@ -40,7 +42,7 @@ func TestFailuresAreQuickAndReadable(t *testing.T) {
 	failures := map[string]func(*testing.T){ // by what the log must say
 		"the case panics panics: planted": func(t *testing.T) {
 			cases = []func(*callers){panics, rejectedJobIsDeadLettered}
-			Run(t, brokertest.Open(t, bourse.Options{}))
+			Run(t, 1, brokertest.Open(t, bourse.Options{}))
 		},
 		"panic: with a leak": func(t *testing.T) {
 			testenv.NoLeaks(t)

@@ -35,6 +35,7 @@ import (
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/cli"
 	"github.com/boursemq/bourse/internal/server/deployment"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/outbox"
 	"github.com/boursemq/bourse/remote"
 )
@@ -57,6 +58,7 @@ func TestOversizeInputGetsAShortError(t *testing.T) {
 		// Where several words are not quoted, nothing shows the end of the input. Then only the limit on the whole text holds.
 		for unit, limit := range map[string]int{"0": 1200, "two words ": 4500} {
 			t.Run(name, func(t *testing.T) {
+				testenv.SkipUnlessSampled(t, 6)
 				runWorld(t, owner, func(w *world) {
 					o := &oversize{world: w, huge: strings.Repeat(unit, 70_000/len(unit)), limit: limit}
 					cross(o)
@@ -398,6 +400,7 @@ const asCLI = "BOURSE_TEST_AS_CLI"
 // TestMain runs the CLI for crossCLI. Its arguments come from stdin, since the system limits those of a process.
 func TestMain(m *testing.M) {
 	if os.Getenv(asCLI) == "" {
+		testenv.CollectRarely()
 		os.Exit(m.Run())
 	}
 	args, _ := io.ReadAll(os.Stdin) // without arguments the test fails

@@ -69,6 +69,7 @@ func enqueueSignUps(h *host, queue string, n int, random *rand.ChaCha8, calls *s
 
 // The default size has the first row, with all sizes divided by the same factor, which leaves the bytes of a month as they are.
 func TestCosts(t *testing.T) {
+	testenv.NotQuick(t)
 	scale := testenv.Size(16, 1)
 	for _, row := range costTable[:testenv.Size(1, len(costTable))] {
 		t.Run(fmt.Sprintf("wait=%t rate=%d backlog=%d", row.wait, row.rate, row.backlog), func(t *testing.T) {

@@ -86,7 +86,7 @@ func (h *host) checkSecond(disk string, phase time.Duration, outage func(second 
 
 // The default size has every seventh case.
 func TestSecondInstanceWithoutWait(t *testing.T) {
-	every, n := testenv.Size(7, 1), 0
+	every, n := testenv.Size(testenv.Quick(31, 7), 1), 0
 	for _, disk := range []string{"empty", "copy", "restored"} {
 		for length := time.Duration(0); length <= 2*silence; length += time.Second {
 			for _, hit := range []string{"owner", "second", "all"} {

@@ -203,7 +203,7 @@ func liveInBubble(t *testing.T, wait bool, l *life) {
 
 // The default size runs a sample of the lives, which the seed shifts.
 func TestEveryRequestFails(t *testing.T) {
-	every := testenv.Size(17, 1)
+	every := testenv.Size(testenv.Quick(101, 17), 1)
 	seed := testenv.Seed()
 	next := int(seed % int64(every))
 	for _, wait := range []bool{false, true} {

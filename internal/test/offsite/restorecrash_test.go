@@ -7,11 +7,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
 // A killed process leaves files that the next one sees, although they are not durable. So the second start must not rely on them.
 func TestPowerCutAfterAKilledRestore(t *testing.T) {
+	testenv.NotQuick(t)
 	inBubble(t, true, func(t *testing.T, h *host) {
 		h.start("a").stop()
 		d := newDice(1, 0)

@@ -20,6 +20,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/buckettest"
 	"github.com/boursemq/bourse/internal/test/jobtest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestEveryTimeWithinKeepRestores(t *testing.T) {
@@ -167,6 +168,7 @@ type deleting struct {
 func (d deleting) Delete(context.Context, string) error { return d.result }
 
 func TestDeletionsThatDoNotHappen(t *testing.T) {
+	testenv.NotQuick(t)
 	for _, result := range []error{fs.ErrPermission, nil} {
 		inBubble(t, true, func(t *testing.T, h *host) {
 			h.opts.Offsite.Keep = time.Hour

@@ -32,7 +32,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-var chains = flag.Int("chains", testenv.Size(2, 20), "runs of TestSimulation, of which those with an even seed have Wait")
+var chains = flag.Int("chains", testenv.Size(testenv.Quick(1, 2), 20), "runs of TestSimulation, of which those with an even seed have Wait")
 
 // simulation is one chain, and the processes that write it.
 type simulation struct {

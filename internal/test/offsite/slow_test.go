@@ -120,6 +120,7 @@ func TestNoListingScansTheMarkersOfTheLease(t *testing.T) {
 }
 
 func TestASlowListingIsWaitedFor(t *testing.T) {
+	testenv.NotQuick(t)
 	for _, prefix := range []string{entries, ""} {
 		for name, before := range map[string]func(*host){"closed": (*host).stop, "running": nothing} {
 			t.Run(name+"/"+prefix, func(t *testing.T) {

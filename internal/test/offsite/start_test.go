@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse/internal/offsite"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/buckettest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -184,6 +185,7 @@ var disagreements = []struct {
 func TestDirectoryAndBucket(t *testing.T) {
 	for _, c := range disagreements {
 		t.Run(c.name, func(t *testing.T) {
+			testenv.SkipUnlessSampled(t, 2)
 			inBothModes(t, func(t *testing.T, h *host) {
 				want := c.want
 				if h.waits() && c.ifWait != (outcome{}) {

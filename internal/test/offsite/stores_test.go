@@ -22,6 +22,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/offsite"
 	"github.com/boursemq/bourse/internal/test/buckettest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 const races = "probes/race-"
@@ -148,6 +149,7 @@ func TestStoreThatCutsLongListings(t *testing.T) {
 	}
 	for name, c := range cuts {
 		t.Run(name, func(t *testing.T) {
+			testenv.SkipUnlessSampled(t, 3)
 			inBubble(t, true, func(t *testing.T, h *host) {
 				h.tuning = offsite.Tuned{SegmentBytes: 64 << 10, LinkWeight: 1}
 				h.relist(func(names []string) ([]string, error) {
@@ -217,6 +219,7 @@ func TestDeletedObjectIsNoticed(t *testing.T) {
 	}
 	for occasion, notice := range occasions {
 		t.Run(occasion, func(t *testing.T) {
+			testenv.SkipUnlessSampled(t, 3)
 			inBothModes(t, func(t *testing.T, origin *host) {
 				want := origin.writeChain()
 				for i, count := 0, 1; i <= count; i++ {

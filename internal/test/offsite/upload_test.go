@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/buckettest"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 const roundTrip = 50 * time.Millisecond
@@ -183,6 +184,7 @@ func TestFirstStartOnALargeDirectory(t *testing.T) {
 }
 
 func TestOutageOfADay(t *testing.T) {
+	testenv.NotQuick(t)
 	inBubble(t, false, func(t *testing.T, h *host) {
 		h.opts.MemoryLimit = 8 << 20 // so that the log's cache is full early on
 		h.start("a").churn(10 * segmentBytes)
@@ -299,6 +301,7 @@ func drainFullDiskAfter(t *testing.T, end func(*host)) {
 }
 
 func TestOutageWithWait(t *testing.T) {
+	testenv.NotQuick(t)
 	inBubble(t, true, func(t *testing.T, h *host) {
 		publish := func(id string) {
 			limited, cancel := context.WithTimeout(ctx, 10*time.Second)

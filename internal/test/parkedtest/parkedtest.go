@@ -14,8 +14,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/testenv"
+	"github.com/boursemq/bourse/remote"
 )
 
 // Queue is the parking queue.
@@ -61,6 +64,21 @@ func (w Way) Run(t *testing.T, owner, served *bourse.Broker) {
 	own, hidden := s.browse()
 	require.Equal(t, w.Left, own)
 	require.Equal(t, describe(s.Hidden), describe(hidden))
+}
+
+// Cross tries each way on a server whose broker is in this process, and on one whose broker is a client.
+func Cross(t *testing.T, ways []Way) {
+	for _, way := range ways {
+		t.Run(way.Name+"/embedded", func(t *testing.T) {
+			b := brokertest.Open(t, bourse.Options{})
+			way.Run(t, b, b)
+		})
+		t.Run(way.Name+"/relayed", func(t *testing.T) {
+			testenv.SkipUnlessSampled(t, 4)
+			b := brokertest.Open(t, bourse.Options{})
+			way.Run(t, b, remotetest.Dial(t, remotetest.Serve(t, b, remote.ServerOptions{})))
+		})
+	}
 }
 
 func describe(all []*bourse.Browsed) (lines []string) {

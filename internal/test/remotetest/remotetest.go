@@ -29,24 +29,43 @@ func Token(t require.TestingT, name string) string {
 // Serve serves b on a loopback port until b is closed or the test ends, and returns the address.
 func Serve(t testing.TB, b *bourse.Broker, opts remote.ServerOptions) string {
 	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	serveOn(t, b, opts, l)
+	return l.Addr().String()
+}
+
+func serveOn(t testing.TB, b *bourse.Broker, opts remote.ServerOptions, l net.Listener) {
+	t.Helper()
 	opts.Secret = Secret
 	srv, err := remote.NewServer(b, opts)
-	require.NoError(t, err)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	served := make(chan error, 1)
 	go func() { served <- srv.Serve(l) }() // ends with Shutdown
 	t.Cleanup(func() { require.NoError(t, errors.Join(srv.Shutdown(context.Background()), <-served)) })
-	return l.Addr().String()
 }
 
 // Dial returns a client with the name "test", which is closed when the test ends.
 func Dial(t testing.TB, address string) *bourse.Broker {
 	t.Helper()
-	b, err := remote.Dial(t.Context(), address, remote.Options{Token: Token(t, "test")})
+	return dialWith(t, address, remote.Options{})
+}
+
+func dialWith(t testing.TB, address string, opts remote.Options) *bourse.Broker {
+	t.Helper()
+	opts.Token = Token(t, "test")
+	b, err := remote.Dial(t.Context(), address, opts)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, b.Close()) })
 	return b
+}
+
+// ServeOnPipes is Serve for a synctest bubble. Each call of dial returns a client, which is closed when the test ends.
+func ServeOnPipes(t testing.TB, b *bourse.Broker) (dial func() *bourse.Broker) {
+	t.Helper()
+	pipes := NewPipes()
+	serveOn(t, b, remote.ServerOptions{}, pipes)
+	return func() *bourse.Broker { return dialWith(t, "pipes:1", remote.Options{Dialer: pipes.Dial}) }
 }
 
 // ThroughLease is the lease of the client of Through.

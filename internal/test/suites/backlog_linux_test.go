@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: a large backlog in one queue takes little memory, opens quickly and is cheap to checkpoint, and each message is delivered once and
@@ -42,6 +43,7 @@ var (
 )
 
 func TestBacklog(t *testing.T) {
+	testenv.NotQuick(t)
 	n, bound := *backlog, *backlog > 0
 	if !bound {
 		n = 20_000

@@ -31,7 +31,7 @@ import (
 )
 
 var (
-	crashImages = flag.Int("images", testenv.Size(100, 300), "images of TestCrash tests")
+	crashImages = flag.Int("images", testenv.Size(testenv.Quick(40, 100), 300), "images of TestCrash tests")
 	crashSeed   = flag.Int64("crash-seed", 1, "first seed of TestCrashFS")
 )
 

@@ -19,7 +19,7 @@ import (
 // Each call of the file system fails in turn, once or from then on, and no confirmed message is lost.
 func TestCompactFails(t *testing.T) {
 	noLeaks(t)
-	points, step := 0, testenv.Size(29, 7) // `.ci/check storage/faults` fails every call
+	points, step := 0, testenv.Size(testenv.Quick(97, 29), 7) // `.ci/check storage/faults` fails every call
 	if *faultPoints >= 1000 {
 		step = 1
 	}

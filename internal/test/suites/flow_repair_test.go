@@ -96,6 +96,7 @@ func TestFlowsRepaired(t *testing.T) {
 			for _, reach := range []int{0, 300} { // the second takes the header of the record
 				id := command[len(command)/2]
 				t.Run(fmt.Sprint(id, " ", reach, " ", checkpoint), func(t *testing.T) {
+					testenv.SkipUnlessSampled(t, 4)
 					dir := corruptMark(t, files, id, reach)
 					if dir == "" {
 						require.True(t, checkpoint && id == "result", "the mark is not in the log")

@@ -40,6 +40,7 @@ var (
 )
 
 func TestMain(m *testing.M) {
+	testenv.CollectRarely()
 	flag.Parse()
 	if f := flag.Lookup("backlog"); f == nil || f.Value.String() == "0" { // it is for Linux only
 		machine.ShrinkBlocks()

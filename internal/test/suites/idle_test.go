@@ -203,6 +203,7 @@ var idleCases = []idleCase{
 }
 
 func TestIdleCommands(t *testing.T) {
+	testenv.NotQuick(t)
 	segment, n := 1<<20, *idleCommands
 	if n == 0 {
 		n = testenv.Size(30, 90)

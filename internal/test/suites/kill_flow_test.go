@@ -102,6 +102,7 @@ func (args flowArgs) runUntilKilled(t *testing.T, rng *rand.Rand, replay string)
 }
 
 func TestKillFlows(t *testing.T) {
+	testenv.NotQuick(t)
 	seed, began := cmp.Or(*flowSeed, testenv.Seed()), time.Now()
 	replay := fmt.Sprintf("the same graphs: go test -run '^TestKillFlows$' ./internal/test/suites -flows %d -flows.seed %d",
 		*flowGraphs, seed)

@@ -34,7 +34,7 @@ import (
 )
 
 var (
-	kills    = flag.Int("kills", 10, "kills of TestKill")
+	kills    = flag.Int("kills", testenv.Quick(4, 10), "kills of TestKill")
 	killSeed = flag.Int64("kill-seed", 0, "seed of TestKill; 0: that of testenv.Seed")
 )
 

@@ -41,6 +41,7 @@ type resourceUsage struct {
 }
 
 func TestSoak(t *testing.T) {
+	testenv.NotQuick(t)
 	seed := testenv.Seed()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewSource(seed))

@@ -15,6 +15,7 @@ import (
 )
 
 func TestSpaceWithPreallocate(t *testing.T) {
+	testenv.NotQuick(t)
 	const segment, preallocate, constant, bodyBytes = 1 << 20, 12 << 20, 4 << 20, 64 << 10
 	dir := t.TempDir()
 	e, err := bourse.NewLocalEngine(dir, bourse.LocalOptions{SegmentBytes: segment, Preallocate: preallocate})

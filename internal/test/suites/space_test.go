@@ -25,6 +25,7 @@ import (
 var spaceFull = flag.Bool("space.full", false, "run TestSpace with segments of the size that they have by default, and a million messages")
 
 func TestSpace(t *testing.T) {
+	testenv.NotQuick(t)
 	segment, constant, many, large := 1<<20, int64(8<<20), 10_000, 1<<20-4096
 	if *spaceFull {
 		segment = 0

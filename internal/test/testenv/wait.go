@@ -5,16 +5,13 @@
 package testenv
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"runtime/debug"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"go.uber.org/goleak"
 )
 
 // Limit is the timeout of every wait in a test.
@@ -66,28 +63,13 @@ func Context(parent context.Context) (bounded context.Context, cancel context.Ca
 	return bounded, func() { stop(); end() }
 }
 
-// NoLeaks fails t if goroutines started after this call are still running at the end of t. Call it before anything else.
-func NoLeaks(t testing.TB) {
+// InBubble runs a subtest in the virtual time of a synctest bubble.
+func InBubble(t *testing.T, name string, f func(*testing.T)) {
 	t.Helper()
-	already := goleak.IgnoreCurrent()
-	t.Cleanup(func() {
-		if t.Failed() || panicking() { // Such a test leaves goroutines behind, and waiting for them only delays its report.
-			return
-		}
-		left := goleak.Find(already) // Find itself waits for less than a second
-		for end := time.Now().Add(Limit); left != nil && time.Now().Before(end); {
-			left = goleak.Find(already)
-		}
-		if left != nil {
-			t.Error(shorten(left.Error()))
-		}
-	})
+	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
 }
 
 func show(what string) { ShowStacks(fmt.Sprintf("%s hangs for %v", what, Limit)) }
-
-// panicking reports whether a panic runs the caller. A test counts as failed only after its own cleanups.
-func panicking() bool { return bytes.Contains(debug.Stack(), []byte("\npanic(")) }
 
 // ScopeOf returns the context that ends the waits of t early. Only a T with a method Scope has one that ends.
 func ScopeOf(t T) context.Context {

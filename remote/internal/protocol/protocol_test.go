@@ -1,4 +1,4 @@
-package protocol
+package protocol_test
 
 // Goal: values and errors arrive as they were sent, other releases are understood, and no input makes a decoder panic or allocate much.
 
@@ -24,6 +24,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
 func through[T any](t *testing.T, v T) T {
@@ -45,15 +46,15 @@ func TestValuesArrive(t *testing.T) {
 		require.False(t, value.IsZero(), "the fixed layout must carry Message.%s: add it here, and to a new kind of frame", field.Name)
 	}
 	stamp := model.Stamp{Sender: 1, Seq: 5, Floor: 3}
-	r := wire.NewReader(AppendPublish(nil, 7, model.MessageID{Instance: 8, Number: 9, Stamp: &stamp}, &fullMessage,
+	r := wire.NewReader(protocol.AppendPublish(nil, 7, model.MessageID{Instance: 8, Number: 9, Stamp: &stamp}, &fullMessage,
 		codec.EncodeHeaders(fullMessage.Headers)))
 	require.EqualValues(t, 7, r.Uvarint())
 	var m model.Message
-	id, got := DecodePublish(&r, &m)
+	id, got := protocol.DecodePublish(&r, &m)
 	require.NoError(t, r.Done())
 	require.Equal(t, []any{model.MessageID{Instance: 8, Number: 9}, stamp, fullMessage}, []any{id, got, m})
 
-	ds := Declarations{[]model.Declaration{
+	ds := protocol.Declarations{[]model.Declaration{
 		route.Exchange{Name: "x"}, model.Settings{Name: "q", MaxRetries: -1}, route.Binding{Headers: fullMessage.Headers},
 		model.Schedule{Message: fullMessage},
 	}}
@@ -62,7 +63,7 @@ func TestValuesArrive(t *testing.T) {
 
 func TestErrorsArrive(t *testing.T) {
 	var old error = &engine.FeatureError{Field: "Queue.Note", Feature: engine.FeatureSafeDefaults, Members: []uint64{3}}
-	require.Equal(t, old, through(t, Content{Err: old}).Err)
+	require.Equal(t, old, through(t, protocol.Content{Err: old}).Err)
 
 	for _, s := range codec.Sentinels {
 		require.True(t, s.Err == through(t, s.Err), s.Name) //nolint:errorlint // the identity is the point
@@ -86,21 +87,21 @@ func TestFieldsOfAnotherRelease(t *testing.T) {
 		Option int
 		Queue  string
 	}
-	require.Equal(t, codec.Append(nil, Queue{"q"}), codec.Append(nil, later{Queue: "q"}), "an option that is not used changes nothing")
+	require.Equal(t, codec.Append(nil, protocol.Queue{"q"}), codec.Append(nil, later{Queue: "q"}), "an option that is not used changes nothing")
 	b := codec.Append(nil, later{Option: 1, Queue: "q"})
-	_, err := codec.DecodeArguments[Queue](b)
-	require.ErrorIs(t, err, ErrUnsupported)
+	_, err := codec.DecodeArguments[protocol.Queue](b)
+	require.ErrorIs(t, err, protocol.ErrUnsupported)
 	require.ErrorContains(t, err, `"Option"`)
 	r := wire.NewReader(b)
-	result, err := codec.Read[Queue](&r)
+	result, err := codec.Read[protocol.Queue](&r)
 	require.NoError(t, err)
-	require.Equal(t, Queue{"q"}, result)
+	require.Equal(t, protocol.Queue{"q"}, result)
 }
 
 func TestArgumentsCannotExpandWithoutBound(t *testing.T) {
-	_, err := codec.DecodeArguments[Transaction](codec.Append(nil, Transaction{Messages: make([]model.Message, 100_000)}))
+	_, err := codec.DecodeArguments[protocol.Transaction](codec.Append(nil, protocol.Transaction{Messages: make([]model.Message, 100_000)}))
 	require.ErrorIs(t, err, wire.ErrMalformed)
-	many := Declarations{slices.Repeat([]model.Declaration{model.Settings{Name: "q"}}, 20_000)}
+	many := protocol.Declarations{slices.Repeat([]model.Declaration{model.Settings{Name: "q"}}, 20_000)}
 	require.Len(t, through(t, many).All, 20_000)
 }
 
@@ -147,10 +148,10 @@ func describe(t *testing.T, of reflect.Type, lines map[string]bool) string {
 // A released client or server relies on every line of the schema. Renaming a type is harmless: change its name in the file too.
 func TestSchemaOnlyGrows(t *testing.T) {
 	lines := map[string]bool{}
-	for name, s := range Signatures {
+	for name, s := range protocol.Signatures {
 		lines[fmt.Sprintf("call %s(%s) %s", name, describe(t, s[0], lines), describe(t, s[1], lines))] = true
 	}
-	for _, v := range []any{Hello{}, Welcome{}, Pong{}, End{}, Content{}, codec.ErrorValue{}} {
+	for _, v := range []any{protocol.Hello{}, protocol.Welcome{}, protocol.Pong{}, protocol.End{}, protocol.Content{}, codec.ErrorValue{}} {
 		describe(t, reflect.TypeOf(v), lines)
 	}
 	for _, s := range codec.Sentinels {
@@ -177,12 +178,12 @@ func TestFixedLayoutsStay(t *testing.T) {
 	settlement := backend.Settlement{Ticket: ticket, Verdict: model.SettleDone, Pause: 3, Note: "n", Result: new("r")}
 	var all []string
 	for _, b := range [][]byte{
-		AppendPublish(nil, 1, model.MessageID{Instance: 2, Number: 3, Stamp: &model.Stamp{Sender: 4, Seq: 6, Floor: 5}}, &m, nil),
-		AppendDelivery(nil, &backend.Delivery{Ticket: ticket, Deadline: 3, Recall: 4, Arrived: 5, Size: 6, Level: 7}, 8,
-			Content{}, &m, nil),
-		(&Command{Op: OpSettle, Consumer: 9, Settlement: settlement, Number: 4}).AppendTo(nil),
-		(&State{Epoch: 1, Backlogs: [2]backend.Backlog{{Deliverable: 2, Unacked: 3, NoWait: true}}}).AppendTo(nil),
-		Event{Consumer: 1, What: backend.OverlayAttached, Ticket: ticket, Why: backend.ByAbort}.AppendTo(nil),
+		protocol.AppendPublish(nil, 1, model.MessageID{Instance: 2, Number: 3, Stamp: &model.Stamp{Sender: 4, Seq: 6, Floor: 5}}, &m, nil),
+		protocol.AppendDelivery(nil, &backend.Delivery{Ticket: ticket, Deadline: 3, Recall: 4, Arrived: 5, Size: 6, Level: 7}, 8,
+			protocol.Content{}, &m, nil),
+		(&protocol.Command{Op: protocol.OpSettle, Consumer: 9, Settlement: settlement, Number: 4}).AppendTo(nil),
+		(&protocol.State{Epoch: 1, Backlogs: [2]backend.Backlog{{Deliverable: 2, Unacked: 3, NoWait: true}}}).AppendTo(nil),
+		protocol.Event{Consumer: 1, What: backend.OverlayAttached, Ticket: ticket, Why: backend.ByAbort}.AppendTo(nil),
 		{
 			byte(backend.Aborted), byte(backend.NotExtended), byte(backend.NotSettled), byte(backend.Withdrew),
 			byte(backend.PrefetchUnknown), byte(backend.ByDeadline), byte(backend.ByCancel),
@@ -203,11 +204,11 @@ func TestFixedLayoutsStay(t *testing.T) {
 // These layouts came with cede82f7: the attempt in a settlement, and the queues in the answer to a publish.
 func TestFixedLayoutsOfHistoriesStay(t *testing.T) {
 	const settlement = "020901020000000001016e0000060c6572726f72ff00737461636b"
-	want := Command{Op: OpSettle, Consumer: 9, Settlement: backend.Settlement{
+	want := protocol.Command{Op: protocol.OpSettle, Consumer: 9, Settlement: backend.Settlement{
 		Ticket: backend.Ticket{Tag: 1, Slot: 2}, Verdict: model.SettleNack, Note: "n", Ran: 3, Failure: model.JoinFailure("error", "stack"),
 	}}
 	require.Equal(t, settlement, fmt.Sprintf("%x", want.AppendTo(nil)))
-	var got Command
+	var got protocol.Command
 	require.NoError(t, got.Decode(want.AppendTo(nil)))
 	require.Equal(t, want, got)
 

@@ -32,7 +32,7 @@ func TestInAContainer(t *testing.T) {
 	start(t, "bourse-node backup -at %s %s", at, s.path("running.tar")).ends(0, "")
 	_, err := os.Stat(s.path("running.tar"))
 	must(t, err)
-	node.signal(syscall.SIGTERM).ends(0, "(?s)variable BOURSE_YES.*msg=stopped")
+	node.signal(syscall.SIGTERM).ends(0, "(?s)variable [^;]*BOURSE_YES.*msg=stopped")
 
 	t.Setenv("BOURSE_DIR", s.path("new"))
 	start(t, "bourse-node recover %s", s.path("node")).ends(2, "not confirmed")

@@ -18,6 +18,7 @@ import (
 )
 
 func TestDefinitionsInACluster(t *testing.T) {
+	testenv.NotQuick(t)
 	s := newSite(t, 3)
 	write := func(node, length int) string {
 		name := s.path(fmt.Sprint(node, ".json"))

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/cli"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 )
 
@@ -102,6 +103,7 @@ func TestConfigFromEnvHasEveryOption(t *testing.T) {
 }
 
 func TestCommandsForPods(t *testing.T) {
+	testenv.NotQuick(t)
 	t.Setenv("KUBERNETES_SERVICE_HOST", "")
 	s := newSite(t, 1)
 	start(t, "bourse-node prepare-pod -zone= %s", s.dir).ends(2, "has no label .* zones.source")

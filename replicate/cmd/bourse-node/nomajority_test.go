@@ -30,6 +30,7 @@ func (p *process) reports(pattern string) {
 }
 
 func TestWithoutAMajority(t *testing.T) {
+	testenv.NotQuick(t)
 	s := newSite(t, 3)
 	serve := func(i int) *process { return s.serve(fmt.Sprintf("%s -name n%d", s.options(i, i, 3), i)) }
 	first := serve(0)
@@ -77,6 +78,7 @@ func TestEveryFieldOfConfigHasAnOption(t *testing.T) {
 }
 
 func TestOptionsForRemediesReachTheConfig(t *testing.T) {
+	testenv.NotQuick(t)
 	s := newSite(t, 1)
 	options := s.options("node", 0, 1)
 	s.serve(options+" -groups 5000").ends(2, "-groups: 5000 is not between")

@@ -17,6 +17,7 @@ import (
 const usedID = `^warning: nothing was done, because the restore ID r\d was used before.*use a new ID\n$`
 
 func TestSlipsInARestore(t *testing.T) {
+	testenv.NotQuick(t)
 	s := newSite(t, 1)
 	single, dir, options := s.stoppedSingleProcess(), s.path("node"), s.options("node", 0, 1)
 	start(t, "bourse backup %s %s", single, s.path("first.tar")).ends(0, "")

@@ -100,7 +100,7 @@ func (h *history) checkCopies(made, least int) {
 
 func TestLargeCluster(t *testing.T) {
 	// Seed 6 leaves a group of 0.22 times the mean beside a hot one, with no node on which it fits.
-	for _, seed := range []uint64{0, 6, 1, 2, 3, 4, 5, 7, 8}[:testenv.Size(2, 9)] {
+	for _, seed := range []uint64{0, 6, 1, 2, 3, 4, 5, 7, 8}[:testenv.Size(testenv.Quick(1, 2), 9)] {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			// With skew 1 the busiest queue alone is twice the mean load of a node, with 0.9 it is just within the limit.
 			zones, skew := []int{3, 4, 0}[seed%3], []float64{1, 0.8, 0.9}[(seed+seed/3)%3]

@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 )
 
@@ -82,6 +83,7 @@ func testAdminAtAnyNode(t *testing.T) {
 
 // A node joins a cluster whose queue has a past, and later gets a replica of that queue. Its charts and counters show only the present.
 func TestChartsOfANodeThatJoins(t *testing.T) {
+	testenv.NotQuick(t)
 	for _, replicas := range []int{3, replicate.EveryNode} {
 		simulateCase(t, fmt.Sprint(replicas, " replicas"), func(t *testing.T) {
 			c, ctx := newJoinCluster(t, 3, 3), ctxOf(t)

@@ -63,7 +63,7 @@ func TestAPoolThatWaitsForRoundTripsSaysSo(t *testing.T) {
 		"a rate":       {rate: 50},
 		"AutoPrefetch": {opts: bourse.WorkOptions{AutoPrefetch: true}},
 	} {
-		simulateCase(t, name, func(t *testing.T) {
+		simulateSample(t, 3, name, func(t *testing.T) {
 			const jobs = 600 // enough for the advice to be due twice
 			b := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}
 			c := newCallers(t)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/direct"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/compaction"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
@@ -19,7 +20,10 @@ import (
 // measured.
 
 // Bodies stay in the log, and are in no snapshot. A queue that is empty and idle keeps next to nothing.
-func TestBodiesStayInTheLogUntilFreed(t *testing.T) { simulate(t, testBodiesStayInTheLogUntilFreed) }
+func TestBodiesStayInTheLogUntilFreed(t *testing.T) {
+	testenv.NotQuick(t)
+	simulate(t, testBodiesStayInTheLogUntilFreed)
+}
 
 func testBodiesStayInTheLogUntilFreed(t *testing.T) {
 	b := startBrokers(t)

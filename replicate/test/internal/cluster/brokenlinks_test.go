@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/logapi"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 	"github.com/boursemq/bourse/replicate/internal/timing"
@@ -141,7 +142,7 @@ func TestBrokenLinksCostOnlyAPause(t *testing.T) {
 		"connections":   {3, [][2]int{{0, 1}, {1, 2}, {2, 0}}, (*linked).loseConnections, nil},
 		"ring":          {5, ring, (*linked).cut, []int{0, 1, 2, 3, 4}},
 	} {
-		simulateCase(t, name, func(t *testing.T) {
+		simulateSample(t, 3, name, func(t *testing.T) {
 			l := newLinked(t, c.size)
 			stop := l.serve()
 			passes(1900 * time.Millisecond) // so that the leases are due for renewal
@@ -223,6 +224,7 @@ func TestTheOnlyRelayIsNotRemoved(t *testing.T) {
 
 // The link breaks while the node shuts its broker down, for longer than a node otherwise waits for its removal.
 func TestRemovalWaitsWhileTheNodeIsTheOnlyRelay(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, func(t *testing.T) {
 		l, ctx := newLinked(t, 3), ctxOf(t)
 		relay, other := l.all[0], l.all[1]

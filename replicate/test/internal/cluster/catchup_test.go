@@ -74,7 +74,7 @@ func (l *backlog) has(node int) {
 func TestCatchUpSendsWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	for name, off := range map[string][]uint64{"alike": nil, "to one without blocks": {3}, "from one without blocks": {1, 2}} {
-		simulateCase(t, name, func(t *testing.T) {
+		simulateSample(t, 3, name, func(t *testing.T) {
 			l, m := meteredBacklog(t, off...)
 			l.add(0, 3000)
 			l.has(2)

@@ -61,7 +61,7 @@ func clientsOf(t *testing.T, nodes *brokers) (clients []*bourse.Broker) {
 func TestJobsThroughClients(t *testing.T) { simulate(t, testJobsThroughClients) }
 
 func testJobsThroughClients(t *testing.T) {
-	jobtest.RunInBubble(t, clientsOf(t, startGroups(t, 4))...)
+	jobtest.RunInBubble(t, 8, clientsOf(t, startGroups(t, 4))...)
 }
 
 func TestSemanticsThroughClients(t *testing.T) { simulate(t, testSemanticsThroughClients) }

@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 	"github.com/boursemq/bourse/replicate/internal/timing"
@@ -39,7 +40,7 @@ func TestTimeAfterARestart(t *testing.T) {
 		{"all were down", 3, 3, 0, true},
 		{"one stays away", 3, 2, 0, true},
 	} {
-		simulateCase(t, c.name, func(t *testing.T) {
+		simulateSample(t, 2, c.name, func(t *testing.T) {
 			b, ctx := startBrokersWith(t, firstLeads), ctxOf(t)
 			for i := range 3 {
 				if err := b.at(i).Declare(ctx, bourse.Queue{Name: "q", TTL: 30 * time.Minute}); err != nil {
@@ -184,7 +185,10 @@ func TestTimeAfterATickThatWaited(t *testing.T) {
 // Goal: a short outage counts in full if the same leader is elected again. Method: the network fails for less than a lease, while a
 // delayed message waits. The leader steps down, and its last tick is committed only after the outage. Since a newer tick may be committed
 // with it, there are several outages.
-func TestTimeAfterAReelection(t *testing.T) { simulate(t, testTimeAfterAReelection) }
+func TestTimeAfterAReelection(t *testing.T) {
+	testenv.NotQuick(t)
+	simulate(t, testTimeAfterAReelection)
+}
 
 func testTimeAfterAReelection(t *testing.T) {
 	const outages, outage, calm = 6, 5 * time.Second, 21 * time.Second
@@ -353,7 +357,7 @@ func TestDowntimeWithAWrongClock(t *testing.T) {
 		"one of two is behind":    {[]time.Duration{right, behind}, false},
 		"all three are different": {[]time.Duration{ahead, right, behind}, true},
 	} {
-		simulateCase(t, name, func(t *testing.T) {
+		simulateSample(t, 4, name, func(t *testing.T) {
 			b, ctx := startBrokersWith(t, firstLeads), ctxOf(t)
 			for queue, ttl := range map[string]time.Duration{"short": downtime / 2, "long": time.Hour} {
 				b.ok(b.at(0).Declare(ctx, bourse.Queue{Name: queue, TTL: ttl}))

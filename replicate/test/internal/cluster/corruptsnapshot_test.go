@@ -24,6 +24,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
@@ -131,7 +132,7 @@ func TestCorruptSnapshotIsSent(t *testing.T) {
 		routes := slices.DeleteFunc(slices.Clone(snapshotRoutes), func(r snapshotRoute) bool { return !r.carries(part) })
 		for turn := range sized(1, len(routes)) {
 			route := routes[(i+turn)%len(routes)]
-			simulateCase(t, part.name+", "+route.name, func(t *testing.T) { sendCorruptSnapshot(t, part, route) })
+			simulateSample(t, 4, part.name+", "+route.name, func(t *testing.T) { sendCorruptSnapshot(t, part, route) })
 		}
 	}
 }
@@ -341,6 +342,7 @@ func sendCorruptSnapshot(t *testing.T, part snapshotPart, route snapshotRoute) {
 
 // A sender that has not noticed cannot say that its snapshot is intact again, so the receiver's report ends by itself.
 func TestReportOfACorruptSnapshotEnds(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, func(t *testing.T) {
 		c := newSnapshotCluster(t, func(cfg *replicate.Config) { seamsIn(cfg).SendsUnverified = true })
 		c.all[2].stop()

@@ -17,6 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 )
 
@@ -248,7 +249,7 @@ func (c *chain) requireReturn(all map[string]*contest, from *instance) {
 
 func TestANodeLosesOnlyTheQueuesThatItCannotReach(t *testing.T) {
 	for name, replicas := range map[string]int{"every node": replicate.EveryNode, "host": 3, "proxy": 1} {
-		simulateCase(t, name, func(t *testing.T) {
+		simulateSample(t, 3, name, func(t *testing.T) {
 			c := newChain(t, replicas)
 			leader, next, node, metadata, spare := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3], c.nodes[4]
 			c.lead(leader, c.group)
@@ -284,6 +285,7 @@ func TestANodeLosesOnlyTheQueuesThatItCannotReach(t *testing.T) {
 
 // The node has no consumer in the group that it cannot reach, so no leader tells it anything.
 func TestRoutingDoesNotWaitForAGroupThatIsOutOfReach(t *testing.T) {
+	testenv.NotQuick(t)
 	for name, replicas := range map[string]int{"every node": replicate.EveryNode, "host": 3} {
 		simulateCase(t, name, func(t *testing.T) {
 			c := newChain(t, replicas)
@@ -303,6 +305,7 @@ func TestRoutingDoesNotWaitForAGroupThatIsOutOfReach(t *testing.T) {
 }
 
 func TestConsumersThatStayWhileLinksAreDown(t *testing.T) {
+	testenv.NotQuick(t)
 	for name, fault := range map[string]struct {
 		node  int
 		order []int // of the chain; 0 leads the queues, which 0 to 2 store, and 3 the metadata group
@@ -340,7 +343,7 @@ func TestConsumersThatStayWhileLinksAreDown(t *testing.T) {
 
 func TestALeaderWithoutALeaseStallsNothing(t *testing.T) {
 	for name, replicas := range map[string]int{"every node": replicate.EveryNode, "placed": 3, "only replica": 1} {
-		simulateCase(t, name, func(t *testing.T) {
+		simulateSample(t, 4, name, func(t *testing.T) {
 			c := newChain(t, replicas)
 			leader, next, middle, metadata := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
 			c.ok(next.broker.Declare(c.ctx,

@@ -18,6 +18,7 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
@@ -121,7 +122,7 @@ func TestDemotionSurvivesRestarts(t *testing.T) {
 				if !*long && (i+step)%3 != k { // each step gets two of the delays
 					continue
 				}
-				simulateCase(t, fmt.Sprint(replicas, step, delay), func(t *testing.T) {
+				simulateSample(t, 3, fmt.Sprint(replicas, step, delay), func(t *testing.T) {
 					testDemotionSurvivesRestart(t, replicas, step, delay)
 				})
 			}
@@ -267,6 +268,7 @@ func testLeaversHandOverTheirVotesFirst(t *testing.T) {
 }
 
 func TestAllVotersLeaveAtOnceUnderLoad(t *testing.T) {
+	testenv.NotQuick(t)
 	for _, replicas := range []int{replicate.EveryNode, 3} {
 		simulateCase(t, fmt.Sprint(replicas), func(t *testing.T) {
 			c, ctx := newJoinCluster(t, 3, 3), ctxOf(t)
@@ -292,7 +294,7 @@ func TestAllVotersLeaveAtOnceUnderLoad(t *testing.T) {
 func TestTwoNodesLeaveAtOnce(t *testing.T) {
 	for _, replicas := range []int{replicate.EveryNode, 3, 5} {
 		for _, onStop := range []bool{false, true} {
-			simulateCase(t, fmt.Sprint(replicas, onStop), func(t *testing.T) { testTwoNodesLeaveAtOnce(t, replicas, onStop) })
+			simulateSample(t, 3, fmt.Sprint(replicas, onStop), func(t *testing.T) { testTwoNodesLeaveAtOnce(t, replicas, onStop) })
 		}
 	}
 }

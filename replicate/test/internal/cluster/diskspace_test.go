@@ -18,6 +18,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/diskspace"
@@ -196,7 +197,10 @@ func (s *smallDisks) shrink(left int64) {
 	}
 }
 
-func TestFullDisksAreDrained(t *testing.T) { simulate(t, testFullDisksAreDrained) }
+func TestFullDisksAreDrained(t *testing.T) {
+	testenv.NotQuick(t)
+	simulate(t, testFullDisksAreDrained)
+}
 
 func testFullDisksAreDrained(t *testing.T) {
 	s := startOnDisks(t, smallDisk, smallDisk, smallDisk)

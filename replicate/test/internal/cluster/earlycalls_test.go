@@ -169,7 +169,7 @@ func TestEveryCallWaitsForEarlyMessages(t *testing.T) {
 		},
 		"a DeleteIf": func(s *earlyStage) func() { return s.seal(queues...) },
 	} {
-		simulateCase(t, state, func(t *testing.T) {
+		simulateSample(t, 3, state, func(t *testing.T) {
 			s := newEarlyStage(t, func(c *cluster) {
 				if state == "a proxy" {
 					c.base.Replicas = 1

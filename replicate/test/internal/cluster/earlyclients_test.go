@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	serving "github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
@@ -110,6 +111,7 @@ func TestAClientThatLosesItsConnectionLosesNoEarlyMessage(t *testing.T) {
 
 // The client moves to the leader of its queue after two intervals of 10 to 15 seconds, unless its messages are still under way.
 func TestAClientThatFollowsTheLeaderOvertakesNoEarlyMessage(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, func(t *testing.T) {
 		s := newEarlyStage(t)
 		s.leadElsewhere()

@@ -25,6 +25,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 )
@@ -274,6 +275,7 @@ func (n *volumeNode) fails(cause string, other *volumeNode) {
 }
 
 func TestHostOutlivesItsNode(t *testing.T) {
+	testenv.NotQuick(t)
 	if text := os.Getenv(volumeEnv); text != "" {
 		hostChild(text)
 	}

@@ -119,7 +119,7 @@ func TestFailureEndsEveryCall(t *testing.T) {
 		"after the lease has lapsed": {3, 6 * time.Second, 1},
 		"without OnFailure":          {3, time.Second, 0},
 	} {
-		simulateCase(t, name, func(t *testing.T) {
+		simulateSample(t, 2, name, func(t *testing.T) {
 			c, f, others := startFailingNode(t, tc.replicas, func(cfg *replicate.Config) {
 				if tc.calls == 0 {
 					cfg.OnFailure = nil

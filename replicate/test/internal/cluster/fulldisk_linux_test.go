@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 )
@@ -247,6 +248,7 @@ func (n *volumeNode) resumes() {
 }
 
 func TestFullVolumes(t *testing.T) {
+	testenv.NotQuick(t)
 	if text := os.Getenv(volumeEnv); text != "" {
 		volumeChild(text)
 	}

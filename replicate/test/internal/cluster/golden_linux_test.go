@@ -23,6 +23,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate/internal/test/bubble"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
@@ -338,7 +339,10 @@ func TestGoldenCluster(t *testing.T) {
 	// run one after the other, since they listen on the same real ports.
 	for _, name := range []string{"killed", "groups"} {
 		t.Run(name, func(t *testing.T) { opensGolden(t, name) })
-		t.Run(name+" without node 3", func(t *testing.T) { opensGolden(t, name, 2) })
+		t.Run(name+" without node 3", func(t *testing.T) {
+			testenv.NotQuick(t)
+			opensGolden(t, name, 2)
+		})
 	}
 	simulateCase(t, "log", func(t *testing.T) { opensGolden(t, "log") })
 	simulateCase(t, "log without node 1", func(t *testing.T) { opensGolden(t, "log", 0) })

@@ -10,6 +10,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 )
 
@@ -88,6 +89,7 @@ func withoutGroupCount(t *testing.T, backup []byte) []byte {
 
 // Package placement tests that the load spreads too, which takes minutes.
 func TestThreeNodesGrowToNine(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, func(t *testing.T) {
 		c, all := placedCluster(t, 3, 3, 0)
 		queues := queueNames(6)

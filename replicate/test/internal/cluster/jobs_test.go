@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse/internal/test/jobtest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: the features for jobs work on three nodes as in one process. Method: the cases of package jobtest, which the root package runs in
@@ -12,11 +13,11 @@ import (
 func TestJobs(t *testing.T) { simulate(t, testJobs) }
 
 func testJobs(t *testing.T) {
-	jobtest.RunInBubble(t, slices.Clone(startGroups(t, 4).all)...)
+	jobtest.RunInBubble(t, 1, slices.Clone(startGroups(t, 4).all)...)
 }
 
 func TestHandlersAcrossStops(t *testing.T) {
-	every := 1093
+	every := testenv.Quick(3301, 1093)
 	if *long {
 		every = 47
 	}

@@ -73,7 +73,7 @@ func TestNodesThatStopTogetherConfirmTheirAcks(t *testing.T) {
 		"Shutdown with slow proxies":    {nodes: 5, replicas: 3, shutdown: true, lastWorks: 3 * time.Second, gap: 100 * time.Millisecond},
 		"Shutdown with the only copies": {nodes: 3, replicas: 1, shutdown: true, lastWorks: 3 * time.Second},
 	} {
-		simulateCase(t, name, func(t *testing.T) {
+		simulateSample(t, 8, name, func(t *testing.T) {
 			c := newJoinCluster(t, test.nodes, max(3, test.replicas))
 			c.base.Replicas = test.replicas
 			c.base.Groups = 3
@@ -139,7 +139,7 @@ func TestAStopWaitsOnlyWhileThatHelps(t *testing.T) {
 			}
 		}},
 	} {
-		simulateCase(t, name, func(t *testing.T) {
+		simulateSample(t, 3, name, func(t *testing.T) {
 			c := newJoinCluster(t, test.nodes, test.nodes)
 			all := c.form()
 			c.put(all[0], "jobs", 1)

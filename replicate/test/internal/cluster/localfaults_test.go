@@ -84,7 +84,7 @@ var broadcastLoads = map[string]broadcastLoad{
 func TestOwnerOfLocalQueueFails(t *testing.T) {
 	for fault, f := range ownerFaults {
 		for load, l := range broadcastLoads {
-			simulateCase(t, fault+"/"+load, func(t *testing.T) { ownerFails(t, f, l) })
+			simulateSample(t, 6, fault+"/"+load, func(t *testing.T) { ownerFails(t, f, l) })
 		}
 	}
 }
@@ -292,7 +292,7 @@ func TestFullOwnerOfLocalQueueHoldsUpNoOtherQueue(t *testing.T) {
 		},
 	} {
 		for _, via := range []string{"node", "client"} {
-			simulateCase(t, name+"/"+via, func(t *testing.T) {
+			simulateSample(t, 4, name+"/"+via, func(t *testing.T) {
 				r := newLocalRoom(t, func(r *machineRoom) {
 					r.memoryLimit = localMemoryLimit
 					r.maxPending = localMaxPending / 4

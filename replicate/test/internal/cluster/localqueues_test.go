@@ -133,7 +133,7 @@ func TestWhichExclusiveQueuesAreLocal(t *testing.T) {
 		"only the owner":  {only(true), true},
 		"only the others": {only(false), false},
 	} {
-		simulateCase(t, name, func(t *testing.T) {
+		simulateSample(t, 2, name, func(t *testing.T) {
 			const messages = 20
 			r := newLocalRoom(t, c.change)
 			r.declare(bourse.Queue{Name: "q"})
@@ -312,7 +312,7 @@ var localFeatures = map[string]func(t *testing.T, r *localRoom){
 
 func TestFeaturesOfLocalQueues(t *testing.T) {
 	for name, try := range localFeatures {
-		simulateCase(t, name, func(t *testing.T) { try(t, newLocalRoom(t)) })
+		simulateSample(t, 2, name, func(t *testing.T) { try(t, newLocalRoom(t)) })
 	}
 }
 

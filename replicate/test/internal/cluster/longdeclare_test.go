@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/logapi"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
@@ -123,6 +124,7 @@ func (b *drafted) atStep(f func() (drop bool)) {
 }
 
 func TestLongDeclareIsDraftedEverywhere(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, testLongDeclareIsDraftedEverywhere)
 }
 

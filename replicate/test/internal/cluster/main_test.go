@@ -13,6 +13,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/logger"
 
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
@@ -31,6 +32,14 @@ func sized(usual, full int) int {
 		return full
 	}
 	return usual
+}
+
+// simulateSample is simulateCase for a table of which a quick run has about one case in oneIn.
+func simulateSample(t *testing.T, oneIn int, name string, test func(*testing.T)) {
+	t.Run(name, func(t *testing.T) {
+		testenv.SkipUnlessSampled(t, oneIn)
+		simulate(t, test)
+	})
 }
 
 // inMemory is a directory in memory that has room for all nodes. It is empty if there is none, or with -long. A node that crashes within
@@ -82,7 +91,9 @@ func TestMain(m *testing.M) {
 	logger.SetLoggerFactory(func(string) logger.ILogger { return silent{} })
 	if *long {
 		inMemory = ""
+		os.Setenv("BOURSE_TEST_CASES", "all")
 	}
+	testenv.CollectRarely()
 	told := false
 	flag.Visit(func(f *flag.Flag) { told = told || f.Name == "test.parallel" })
 	if !told {

@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/amqp/management"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 )
 
@@ -41,6 +42,7 @@ func askManagement(api http.Handler, path string) *httptest.ResponseRecorder {
 
 // A node joins a cluster whose queue has a past and is now idle. It is asked from its start, and while it gets a replica of that queue.
 func TestManagementRatesOfANodeThatJoins(t *testing.T) {
+	testenv.NotQuick(t)
 	for _, replicas := range []int{3, replicate.EveryNode} {
 		simulateCase(t, fmt.Sprint(replicas, " replicas"), func(t *testing.T) {
 			c := newJoinCluster(t, 3, 3)

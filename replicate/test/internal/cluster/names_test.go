@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/problems"
@@ -52,6 +53,7 @@ func testEmptyNodeReplacesTheMemberOfItsName(t *testing.T) {
 }
 
 func TestAddressOfANamedMemberMeansNothing(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, testAddressOfANamedMemberMeansNothing)
 }
 
@@ -82,6 +84,7 @@ func testAddressOfANamedMemberMeansNothing(t *testing.T) {
 }
 
 func TestSuccessorLosesItsVolumeAgainAndAgain(t *testing.T) {
+	testenv.NotQuick(t)
 	for name, replicas := range map[string]int{"placed": 3, "unplaced": replicate.EveryNode} {
 		simulateCase(t, name, func(t *testing.T) {
 			p := newPods(t)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/problems"
@@ -160,6 +161,7 @@ func TestCorruptionOfAnotherGroupSparesAnOnlyCopy(t *testing.T) {
 }
 
 func TestRescuedReplicaSurvivesARestartBeforeItHasItsSlot(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, func(t *testing.T) {
 		c, host, other := hostOfBothKinds(t)
 		flipBit(t, host.cfg.Dir, markedBody("s"))
@@ -179,7 +181,7 @@ func TestRescuedReplicaSurvivesARestartBeforeItHasItsSlot(t *testing.T) {
 
 func TestOnlyCopyThatLacksAnEntryStaysAside(t *testing.T) {
 	for _, id := range []string{"a", "c", "e"} {
-		simulateCase(t, id, func(t *testing.T) {
+		simulateSample(t, 3, id, func(t *testing.T) {
 			c, host, other := hostOfBothKinds(t)
 			overwriteText(newCallers(t), host.cfg.Dir, datadir.LogFolder, markedBody(id))
 			host = c.run(host.cfg)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/timing"
@@ -107,6 +108,7 @@ func eachOutage(t *testing.T, test func(t *testing.T, o *outage, lasts time.Dura
 	for _, proxy := range []bool{false, true} {
 		for _, lasts := range []time.Duration{8 * time.Second, outageDeadline + 10*time.Second} {
 			t.Run(fmt.Sprintf("proxy %v, %v", proxy, lasts), func(t *testing.T) {
+				testenv.SkipUnlessSampled(t, 3)
 				simulate(t, func(t *testing.T) { test(t, beginOutage(t, proxy), lasts) })
 			})
 		}
@@ -227,6 +229,7 @@ func TestKeptAckOfANodeThatHasLeftHolds(t *testing.T) {
 
 // The queue's group loses its majority, and the node leaves while the metadata group still has one.
 func TestLeavingBesideAStoppedQueueFailsNoMessage(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, func(t *testing.T) {
 		c, all := placedCluster(t, 5, 3, 8)
 		ctx := ctxOf(t)

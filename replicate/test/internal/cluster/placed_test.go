@@ -21,6 +21,7 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/jobtest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/bootstrap"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
@@ -251,7 +252,7 @@ func eachPlacement(t *testing.T, test func(*testing.T, *callers)) {
 func TestJobsThroughProxies(t *testing.T) { simulate(t, testJobsThroughProxies) }
 
 func testJobsThroughProxies(t *testing.T) {
-	jobtest.RunInBubble(t, startProxies(t)...)
+	jobtest.RunInBubble(t, 8, startProxies(t)...)
 }
 
 func TestPlacedReplicasAreInDifferentZones(t *testing.T) {
@@ -316,6 +317,7 @@ func TestPlacedReplicasMoveToNewNodesAndOffLeavingOnes(t *testing.T) {
 }
 
 func TestPlacedUpdateChangesTheReplicas(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, testPlacedUpdateChangesTheReplicas)
 }
 
@@ -340,7 +342,10 @@ func testPlacedUpdateChangesTheReplicas(t *testing.T) {
 	require.ErrorIs(t, all[2].node.Leave(ctx), bourse.ErrUnsafeChange, "three replicas on two nodes")
 }
 
-func TestPlacedOnlyAfterRebalance(t *testing.T) { simulate(t, testPlacedOnlyAfterRebalance) }
+func TestPlacedOnlyAfterRebalance(t *testing.T) {
+	testenv.NotQuick(t)
+	simulate(t, testPlacedOnlyAfterRebalance)
+}
 
 func testPlacedOnlyAfterRebalance(t *testing.T) {
 	c, ctx := newJoinCluster(t, 5, 4), ctxOf(t)
@@ -366,6 +371,7 @@ func testPlacedOnlyAfterRebalance(t *testing.T) {
 }
 
 func TestPlacedReplicasOfAnAbsentNodeAreRebuilt(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, testPlacedReplicasOfAnAbsentNodeAreRebuilt)
 }
 
@@ -475,6 +481,7 @@ func testPlacedProxyOutlivesItsHost(t *testing.T) {
 }
 
 func TestPlacedMoveToANodeThatStopsIsAborted(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, testPlacedMoveToANodeThatStopsIsAborted)
 }
 
@@ -578,6 +585,7 @@ func TestTheLargestClusterFitsRecordAndHello(t *testing.T) {
 }
 
 func TestPlacedLeasesAreRenewedByOneCommand(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, testPlacedLeasesAreRenewedByOneCommand)
 }
 

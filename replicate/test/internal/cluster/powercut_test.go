@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 )
 
@@ -42,7 +43,7 @@ func TestNodesThatDieTogetherCountOneFailure(t *testing.T) {
 		{nodes: 3, die: 2, back: 1, outage: 5 * time.Second},
 		{nodes: 5, die: 2},
 	} {
-		simulateCase(t, fmt.Sprintf("%+v", cut), func(t *testing.T) {
+		simulateSample(t, 7, fmt.Sprintf("%+v", cut), func(t *testing.T) {
 			c, ctx := newJoinCluster(t, cut.nodes, cut.nodes), ctxOf(t)
 			all := c.form()
 			c.ok(all[0].broker.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: time.Hour}))
@@ -101,7 +102,7 @@ func TestDeathsInAnyOrderCountOneFailure(t *testing.T) {
 		}
 	}
 	for i, d := range all {
-		if *long || i%14 == 11 {
+		if *long || i%testenv.Quick(70, 14) == 11 {
 			simulateCase(t, fmt.Sprintf("%+v", d), d.countOneFailure)
 		}
 	}
@@ -153,6 +154,7 @@ func (d deaths) countOneFailure(t *testing.T) {
 
 // One of the two nodes is dead whenever the other restarts, so there is always a reason to wait.
 func TestNodesThatCrashInTurnHoldNoMessageForEver(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, func(t *testing.T) {
 		r, ctx := newMachineRoom(t, 5, 5), ctxOf(t)
 		all := r.form()

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/outbound"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
@@ -73,6 +74,7 @@ func testProxiesBoundWhatTheyReadAhead(t *testing.T) {
 
 // Goal: the memory limit of a node holds, whichever node publishes. Method: a node that stores no queue fills one.
 func TestFullHostBlocksThePublishersOfOtherNodes(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, func(t *testing.T) {
 		c := newJoinCluster(t, 3, 3)
 		c.base.Replicas = 1

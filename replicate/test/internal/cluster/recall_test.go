@@ -9,10 +9,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // The queue recalls prefetched messages and delivers them again, and the proxy loses both effects with its connection.
 func TestProxyThatMissesARecallGoesOn(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, func(t *testing.T) {
 		const deadline, messages = 30 * time.Second, 8
 		r := newMachineRoom(t, 3, 3)
@@ -71,6 +73,7 @@ func TestDeliveryAfterAnOutageHasTimeLeft(t *testing.T) {
 // A node with a full disk gives up waiting for its recall, which the others commit. A second recall would requeue the deliveries that the
 // first one has caused, while the program gets them.
 func TestRecallOfADegradedNodeIsNotRepeated(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, func(t *testing.T) {
 		const deadline, messages = 90 * time.Second, 8
 		s := startOnDisks(t, largeDisk, largeDisk, smallDisk)

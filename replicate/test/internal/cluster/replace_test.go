@@ -16,6 +16,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
@@ -102,6 +103,7 @@ func (l *backlog) compactLogs() {
 
 // All members are replaced in turn, so in the end no first copy is left. That also moves a cluster from Dragonboat's Pebble store.
 func TestReplaceAllNodes(t *testing.T) {
+	testenv.NotQuick(t)
 	t.Parallel()
 	c := newCluster(t)
 	c.pebble = []uint64{1, 2, 3}

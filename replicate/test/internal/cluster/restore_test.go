@@ -14,6 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/offline"
@@ -113,6 +114,7 @@ func testOldVolumesYieldToARestoredNode(t *testing.T) {
 }
 
 func TestOneOfTwoServingClustersStops(t *testing.T) {
+	testenv.NotQuick(t)
 	simulateCase(t, "old volumes that came back unseen", func(t *testing.T) {
 		p, old, archive := backedUp(t)
 		p.down(old...)
@@ -247,7 +249,10 @@ func testAFailedRestoreLeavesTheData(t *testing.T) {
 	p.take(all[0], "jobs", restoredJobs)
 }
 
-func TestUndoRestore(t *testing.T) { simulate(t, testUndoRestore) }
+func TestUndoRestore(t *testing.T) {
+	testenv.NotQuick(t)
+	simulate(t, testUndoRestore)
+}
 
 // Pod 2 has a new volume at the restore. Pod 1 is undone and started too early, and yields to the restored cluster.
 func testUndoRestore(t *testing.T) {
@@ -289,6 +294,7 @@ func testUndoRestore(t *testing.T) {
 }
 
 func TestRestoreIDInARollingUpdate(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, testRestoreIDInARollingUpdate)
 }
 
@@ -320,6 +326,7 @@ func testRestoreIDInARollingUpdate(t *testing.T) {
 }
 
 func TestRecoverAndImportWithARestoreID(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, testRecoverAndImportWithARestoreID)
 }
 

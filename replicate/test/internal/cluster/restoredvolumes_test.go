@@ -54,7 +54,7 @@ func TestRestoredVolumesOfDifferentMoments(t *testing.T) {
 		cases[fmt.Sprint("seed ", seed)] = r
 	}
 	for name, r := range cases {
-		simulateCase(t, name, r.run)
+		simulateSample(t, 4, name, r.run)
 	}
 }
 

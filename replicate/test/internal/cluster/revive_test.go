@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
@@ -117,6 +118,7 @@ func requireInvalid(t *testing.T, err error, text string) {
 
 // A replica that starts after its log has closed never finishes with its snapshot, and Close used to wait for that start.
 func TestCloseWhileTheSurvivorStartsItsReplica(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, func(t *testing.T) {
 		c, nodes := newRevivalCluster(t, 1, bourse.Queue{Name: "q"})
 		c.cast(nodes, "q")

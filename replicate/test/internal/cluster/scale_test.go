@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
@@ -98,7 +99,7 @@ func TestQueuesLiveOnTheVotersUnlessAsked(t *testing.T) {
 		"Shards":        {ask: declare(bourse.Queue{Name: "wide", Shards: 4})},
 		"five replicas": {ask: declare(bourse.Queue{Name: "safe", Replicas: 5})},
 	} {
-		simulateCase(t, name, func(t *testing.T) {
+		simulateSample(t, 4, name, func(t *testing.T) {
 			p, all := scaled(t, 5, test.config)
 			if test.ask != nil {
 				test.ask(p, all[4])
@@ -139,6 +140,7 @@ func TestARestoredClusterKeepsItsQueuesOnTheVoters(t *testing.T) {
 
 // With one voter the cluster is imported, and with two it forms. The third instance becomes a voter by either way of asking.
 func TestQueuesLiveOnOneOrTwoVotersAndFollowFurtherOnes(t *testing.T) {
+	testenv.NotQuick(t)
 	for expect := 1; expect <= 2; expect++ {
 		simulateCase(t, fmt.Sprint("Expect ", expect), func(t *testing.T) {
 			p := newPods(t)
@@ -213,7 +215,7 @@ func TestAScaleDownLeavesThreeThatSurviveAFailure(t *testing.T) {
 		"spread, oldest at once": {size: 6, config: spreading, stops: [][]int{{0, 1, 2}}, long: true},
 		"on every node":          {size: 5, config: everywhere, stops: [][]int{{0, 1}}},
 	} {
-		simulateCase(t, name, func(t *testing.T) {
+		simulateSample(t, 4, name, func(t *testing.T) {
 			if test.long && !*long {
 				t.Skip("needs -long")
 			}
@@ -237,6 +239,7 @@ func TestAScaleDownLeavesThreeThatSurviveAFailure(t *testing.T) {
 }
 
 func TestAKilledVoterIsReplacedByAProxy(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, func(t *testing.T) {
 		p, all := scaled(t, 4, func(cfg *replicate.Config) { cfg.ReplaceAfter = 40 * time.Second })
 		p.down(all[0])
@@ -259,7 +262,7 @@ func TestAStoppedMemberStays(t *testing.T) {
 		"a negative ReplaceAfter": {size: 4, config: func(cfg *replicate.Config) { cfg.ReplaceAfter = -1 }},
 		"while moves are paused":  {size: 4, paused: true},
 	} {
-		simulateCase(t, name, func(t *testing.T) {
+		simulateSample(t, 4, name, func(t *testing.T) {
 			p := newPods(t)
 			p.base.Groups = 0
 			if test.config != nil {
@@ -292,6 +295,7 @@ func TestAStoppedMemberStays(t *testing.T) {
 }
 
 func TestAStoppedMemberBecomesAProblem(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, func(t *testing.T) {
 		p, all := scaled(t, 3, nil)
 		p.shutDown(all[0])
@@ -303,6 +307,7 @@ func TestAStoppedMemberBecomesAProblem(t *testing.T) {
 }
 
 func TestAStopOfAllMovesNoData(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, func(t *testing.T) {
 		p, all := scaled(t, 5, nil)
 		before, errs, began := layoutOf(all[0]).All(), make([]error, len(all)), time.Now()
@@ -369,6 +374,7 @@ func TestTheOnlyReplicaMovesInAScaleDown(t *testing.T) {
 
 // The first three have the queue as it was when they stopped. The last two have taken over, and confirmed more.
 func TestTheFirstThreeOfFiveDoNotServeStaleData(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, func(t *testing.T) {
 		p, all := scaled(t, 5, nil)
 		group := p.statsOf(all[0], "jobs", func(s bourse.QueueStats) bool { return s.Shard != 0 }).Shard

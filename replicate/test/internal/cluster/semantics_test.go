@@ -447,7 +447,7 @@ func TestSemanticsWithFastTransient(t *testing.T) {
 	onFastClusters(t, run)
 	if *long {
 		t.Run("jobs", func(t *testing.T) {
-			onFastClusters(t, func(t *testing.T, all []*bourse.Broker) { jobtest.RunInBubble(t, all...) })
+			onFastClusters(t, func(t *testing.T, all []*bourse.Broker) { jobtest.RunInBubble(t, 1, all...) })
 		})
 	}
 }

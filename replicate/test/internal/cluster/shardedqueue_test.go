@@ -7,13 +7,17 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 )
 
 // Goal: the shards of a queue are in different Raft groups, which different nodes lead. Method: a table and random clusters for the
 // decisions; three brokers whose numbers of leaders are even, while one of them leads all shards.
 
-func TestLeadersOfShardsSpread(t *testing.T) { simulate(t, testLeadersOfShardsSpread) }
+func TestLeadersOfShardsSpread(t *testing.T) {
+	testenv.NotQuick(t)
+	simulate(t, testLeadersOfShardsSpread)
+}
 
 func testLeadersOfShardsSpread(t *testing.T) {
 	cluster := newCluster(t)

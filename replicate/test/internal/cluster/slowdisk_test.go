@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
@@ -110,6 +111,7 @@ func TestSlowDisksThatDiffer(t *testing.T) {
 
 // A read at such a node takes longer than a request may.
 func TestAVerySlowDiskLeavesItsNodeReady(t *testing.T) {
+	testenv.NotQuick(t)
 	onSlowDisks(t, slowSetUp{hop: nearHop, leaders: []int{atLeader}}, func(t *testing.T, s *slowCluster) {
 		s.extra[atOtherFollower].Store(int64(1500 * time.Millisecond))
 		defer s.extra[atOtherFollower].Store(0)

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
@@ -209,7 +210,7 @@ func TestTransfersArriveOnceAndInOrder(t *testing.T) {
 	t.Parallel()
 	for kind := range transferKinds {
 		for fault := range transferFaults {
-			simulateCase(t, kind+"/"+fault, func(t *testing.T) { newBurst(t, nil).run(kind, fault) })
+			simulateSample(t, 3, kind+"/"+fault, func(t *testing.T) { newBurst(t, nil).run(kind, fault) })
 		}
 	}
 }
@@ -325,6 +326,7 @@ func TestDeadLetterOvertakesTheBurstOfAnotherQueue(t *testing.T) {
 
 // A commit takes 30 ms or more, so a forwarder that waited for each dead letter would move about 30 a second.
 func TestForwarderCatchesUpUnderSustainedLoad(t *testing.T) {
+	testenv.NotQuick(t)
 	simulate(t, func(t *testing.T) {
 		const perSecond = 1000
 		b := newBurst(t, nil)

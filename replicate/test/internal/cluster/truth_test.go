@@ -39,7 +39,7 @@ func TestEveryCallTellsTheTruthInEveryState(t *testing.T) {
 			if calls[0].rule == endsBroker && !*long && (state.rare || calls[0].cancelled != nil && !state.noQuorum) {
 				continue // a cluster for one call is expensive
 			}
-			simulateCase(t, state.name+"/"+name, func(t *testing.T) { callNode(t, state, calls, alone) })
+			simulateSample(t, 6, state.name+"/"+name, func(t *testing.T) { callNode(t, state, calls, alone) })
 		}
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate/internal/test/bubble"
 )
 
@@ -69,6 +70,9 @@ func TestCrashLoops(t *testing.T) {
 			t.Run(s.name+"/"+c.name, func(t *testing.T) {
 				if inCI := !s.cluster || i == 0 && !s.runsOn; !inCI && !*long { // clusters take seconds for each case
 					t.Skip("needs -long")
+				}
+				if s.cluster && !*long {
+					testenv.NotQuick(t)
 				}
 				bubble.Run(t, func(t *testing.T) {
 					t.Cleanup(func() { time.Sleep(time.Minute) }) // for the goroutines that wait for a last timeout

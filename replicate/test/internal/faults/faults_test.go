@@ -20,6 +20,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/world"
 )
 
@@ -178,7 +179,7 @@ func freshSeed() uint64 {
 }
 
 func TestFixedSeeds(t *testing.T) {
-	specs := slices.Clone(fixedRuns)
+	specs := slices.Concat(testenv.Sample(t, 5, fixedRuns), regressions, testenv.Quick(nil, slowRegressions))
 	for i := range specs {
 		if specs[i].Kinds == nil { // TestPartlyBrokenNetworks has the others, which would change what these seeds draw
 			specs[i].Kinds = allKindsBut(partialFaults...)
@@ -187,7 +188,7 @@ func TestFixedSeeds(t *testing.T) {
 	perform(t, specs...)
 }
 
-// fixedRuns has each set-up of a bubble, and the cases that have once failed.
+// fixedRuns has each set-up of a bubble.
 var fixedRuns = []spec{
 	{SetUp: "single", Seed: 1, Faults: 12, Full: true},
 	{SetUp: "server", Seed: 5, Faults: 3, NoFlows: true, Submitters: 1, Kinds: []string{"power cut"}}, // with Offsite.Wait
@@ -199,12 +200,19 @@ var fixedRuns = []spec{
 	{SetUp: "balanced", Seed: 1, Faults: 2, NoFlows: true, Kinds: []string{"deploy", "lost client"}},
 	watched("five", 3, "cut a zone", "", ""),
 	{SetUp: "seven", Seed: 1, Faults: 1, Submitters: 1},
+}
 
+// regressions have each found a bug.
+var regressions = []spec{
 	// This seed has Offsite.Wait.
 	{SetUp: "single", Seed: 41, Faults: 4, NoFlows: true, Loops: true, Kinds: []string{"no descriptors"}},
 
 	// The node with the full disk restarts, so its program subscribes while the node is degraded.
 	{SetUp: "everywhere", Seed: 406308292, Faults: 1, Full: true, Tenants: true, Loops: true, Kinds: []string{"full disk"}},
+}
+
+// slowRegressions are left out of a quick run.
+var slowRegressions = []spec{
 	{SetUp: "three", Seed: 838577962, Faults: 13, Tenants: true}, // the last fault slows the network of the metadata group's leader
 }
 

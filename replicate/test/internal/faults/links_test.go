@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/test/planted"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 )
 
@@ -27,14 +28,16 @@ func watched(setUp string, seed uint64, kind string, s shape, d history.Defect) 
 }
 
 func TestPartlyBrokenNetworks(t *testing.T) {
-	perform(t,
+	kinds := testenv.Sample(t, 4, []spec{
 		watched("fixed", 1, "broken links", oneLink, history.Silent),
 		watched("five", 2, "broken links", ring, history.Silent),
 		watched("fixed", 2, "large packets", oneLink, history.DropsJumbo),
 		watched("three", 3, "lost connections", oneNode, ""),
-		// A proxy finds its host before its lease is back, and then proposes nothing to the group of its consumer.
-		spec{SetUp: "three", Seed: 5006, Faults: 1, Kinds: []string{"large packets"}, Shape: allLinks, Duration: 28 * time.Second,
-			Tenants: true, Loops: true})
+	})
+	// A proxy finds its host before its lease is back, and then proposes nothing to the group of its consumer.
+	regression := spec{SetUp: "three", Seed: 5006, Faults: 1, Kinds: []string{"large packets"}, Shape: allLinks, Duration: 28 * time.Second,
+		Tenants: true, Loops: true}
+	perform(t, append(kinds, regression)...)
 }
 
 // With -processes this test has real ones. Their secret makes them use TLS.

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: a program with a plain Subscribe loop outlasts an outage and a shortage, and loses nothing to them. Method: the faults of outage.go
@@ -16,6 +18,7 @@ func loopsIn(setUp string, seed uint64, kinds ...string) spec {
 }
 
 func TestLoops(t *testing.T) {
+	testenv.NotQuick(t)
 	t.Parallel()
 	s := loopsIn("three", 1, "stop all nodes", "restart a majority", "no descriptors", "no inodes")
 	require.GreaterOrEqual(t, mustPass(t, s).Unexcused, 2)

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: a node that is sick but alive does not hurt the healthy majority. Method: the faults of sickness.go, each for longer than
@@ -25,17 +27,20 @@ func sickIn(setUp string, seed uint64, kinds ...string) spec {
 }
 
 func TestSickNodes(t *testing.T) {
+	testenv.NotQuick(t)
 	flipped := sickIn("three", 2, "flipped bit")
 	flipped.OnlyCopy = true
 	perform(t, sickIn("three", 1, "wrong clocks", "slow fsyncs"), flipped)
 }
 
 func TestSickNodesAreReplaced(t *testing.T) {
+	testenv.NotQuick(t)
 	t.Parallel()
 	require.EqualValues(t, 2, mustPass(t, sickIn("everywhere", 1, "read errors", "hung disk")).Figures["sick nodes replaced"])
 }
 
 func TestSickNodeWithAnOnlyCopyStays(t *testing.T) {
+	testenv.NotQuick(t)
 	t.Parallel()
 	s := sickIn("five", 1, "hung disk")
 	s.OnlyCopy = true

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 )
 
@@ -33,6 +34,7 @@ func TestTransientTraffic(t *testing.T) {
 		"a relay":    bridged(1),
 	} {
 		t.Run(name, func(t *testing.T) {
+			testenv.SkipUnlessSampled(t, 5)
 			t.Parallel()
 			s.Real = *processes
 			o := mustPass(t, s)

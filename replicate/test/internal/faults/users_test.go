@@ -4,6 +4,8 @@ package faults
 
 import (
 	"testing"
+
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: one bad job or worker harms nobody else, and is seen. Method: the faults of users.go.
@@ -18,7 +20,8 @@ func usersIn(setUp string, seed uint64, kinds ...string) spec {
 }
 
 func TestUsersFaults(t *testing.T) {
-	perform(t, usersIn("single", 1, userFaults...), usersIn("server", 1, userFaults...), usersIn("three", 1, "killing job"))
+	others := []spec{usersIn("server", 1, userFaults...), usersIn("three", 1, "killing job")}
+	perform(t, append(testenv.Quick(nil, others), usersIn("single", 1, userFaults...))...)
 }
 
 func plantedInContainment() []search {

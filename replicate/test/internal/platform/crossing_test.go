@@ -108,7 +108,7 @@ func allScripts() (all []script) {
 func TestPlatform(t *testing.T) {
 	seed := testenv.Seed()
 	for i, s := range allScripts() {
-		chosen := slices.Contains(smallCases, s.String())
+		chosen := slices.Contains(testenv.Sample(t, 2, smallCases), s.String())
 		if *nth > 0 {
 			chosen = (seed+int64(i))%int64(*nth) == 0
 		}

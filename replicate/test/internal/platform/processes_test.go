@@ -22,12 +22,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 var scaleProcesses = flag.Bool("processes", false, "scale real processes up and down, which takes minutes")
 
 func TestProgram(t *testing.T) {
+	testenv.NotQuick(t)
 	f := newFleet(t)
 	first := f.start(1)[0]
 	testkit.Until(t, "a node without a quorum is live", func() bool { return first.call("GET", "/health/live") == nil })
