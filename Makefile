@@ -7,7 +7,7 @@ help:
 	@sed -n 's/^\([a-z-]*\):.*## */\1\t/p' Makefile | expand -t 12
 	@echo 'AREA=cluster or AREA=cluster/race runs a part of a tier, and SEED=n repeats a run. .ci/check --list shows all steps.'
 
-test:      ## the tests of the root module, in small sizes and with fixed seeds
+test:      ## the quick tests of the root module, with fixed seeds
 	go test ./...
 
 lint:      ## golangci-lint (with go vet and staticcheck) and ESLint, at the versions of CI
@@ -17,7 +17,7 @@ lint:      ## golangci-lint (with go vet and staticcheck) and ESLint, at the ver
 bench:     ## the benchmarks of the root module
 	go test -run '^$$' -bench . -benchmem ./...
 
-check-all: ## every kind of fault once, with fresh seeds; at most 75 minutes; needs root
+check-all: ## every case of every test, and every kind of fault once, with fresh seeds; at most 75 minutes; needs root
 	.ci/check --tier check-all $(AREA)
 
 long:      ## more combinations, large sizes, planted bugs, older releases and other platforms; needs root and 14 GB of disk

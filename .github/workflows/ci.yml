@@ -15,6 +15,10 @@ concurrency:
 
 jobs:
   ci:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [root, cluster, race, modules]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     # The image is Debian with Go, and runs as root. On the runner itself, apt has Chromium only as a snap.
@@ -24,6 +28,9 @@ jobs:
       options: --privileged --init
       volumes:
         - /dev:/dev
+    env:
+      GOCACHE: /cache/build # .ci/tool and .ci/lint keep the linters and their findings there too
+      GOMODCACHE: /cache/modules
     steps:
       - uses: actions/checkout@v5
         with:
@@ -38,10 +45,16 @@ jobs:
         uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
-      - run: .ci/run
+      - name: Reuse the builds of the last run
+        uses: actions/cache@v5
+        with:
+          path: /cache
+          key: ${{ matrix.part }}-${{ hashFiles('**/go.sum') }}-${{ github.sha }}
+          restore-keys: ${{ matrix.part }}-${{ hashFiles('**/go.sum') }}-
+      - run: .ci/run --part ${{ matrix.part }}
       - name: Keep the whole output of failed steps
         if: failure()
         uses: actions/upload-artifact@v6
         with:
-          name: logs
+          name: logs-${{ matrix.part }}
           path: /tmp/bourse-ci-*.log

@@ -126,7 +126,7 @@ func TestRun(t *testing.T) {
 		raise = "go get -C replicate example.com/gossip@v1.1.0 && go mod tidy -C replicate"
 
 		// How the output ends.
-		summary = `  total\n=== \d steps passed\nok  \texample.com/root\t.*\n`
+		summary = `slowest packages\n +\d+  \.\n(?s:.*)  total\n=== \d steps passed\nok  \texample.com/root\t.*\n`
 		passed  = `(?s:readme:replicate: passed.*)` + summary + `$`
 		notRun  = summary + `NOT RUN.*: download:replicate build:replicate readme:replicate\n$`
 		failed  = `=== FAILED: download:replicate\n$`

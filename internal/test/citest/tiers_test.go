@@ -41,8 +41,10 @@ func TestCheck(t *testing.T) {
 		{"each run has a seed of its own", `(.ci/check a; .ci/check a) | grep ^size | uniq | wc -l`, false, "^2\n$"},
 		{"the tests' own variable sets the seed", "BOURSE_TEST_SEED=77 .ci/check a", false, "seed 77\n"},
 		{"a step ends at its first failure", ".ci/check b/fails SEED=4", true, `FAILED: b/fails\n=== to repeat this run: .*SEED=4\n$`},
+		{"outside CI the tests have all cases",
+			`echo $'c/cases cpu none=1 -\n\techo cases=$BOURSE_TEST_CASES' >>.ci/checks && .ci/check c/cases`, false, "cases=all\n"},
 		{"the list", ".ci/check --tier check-all --list", false, `^a/both +check-all=1,long=2 +Is in two tiers.\n$`},
-		{"an unknown area", ".ci/check a c", true, "^check: there is no step c,"},
+		{"an unknown area", ".ci/check a d", true, "^check: there is no step d,"},
 		{"a step of another tier", ".ci/check --tier check-all a/long", true, "^check: there is no step a/long,"},
 		{"an unknown size", ".ci/check a SISE=1", true, "^check: no step has a size SISE"},
 		{"a bad seed", ".ci/check a SEED=x", true, "^check: SEED is x,"},
@@ -69,6 +71,10 @@ func TestTable(t *testing.T) {
 	}
 	inRoot(`grep $'^\t' .ci/checks | bash -n`)
 	inRoot(`for script in $(grep -oE '\.ci/[a-z0-9/-]+' .ci/checks .ci/common | cut -d : -f 2); do ls "$script"; done`)
+	// Each job of the workflow installs what it needs, and looks for files that were left. The other steps are in exactly one.
+	const parts = `$(sed -n 's/.*part: \[\(.*\)\]/\1/p' .github/workflows/ci.yml | tr -d ,)`
+	const others = ` | grep -vE '^(packages|tools|left-over) ' | sort`
+	inRoot(`diff <(.ci/run --list` + others + `) <(for part in ` + parts + `; do .ci/run --part $part --list; done` + others + `)`)
 	step := regexp.MustCompile(`^\S+ +(ci|long|speed|none|check-all=([\d.]+),long)=[\d.]+ +\S.*\.\n$`)
 	var minutes float64
 	for line := range strings.Lines(inRoot(".ci/check --list")) {
